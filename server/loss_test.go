@@ -81,6 +81,13 @@ func TestMessagesDoNotExpireSoonerUnasked(t *testing.T) {
 		{"shorter", day, hour, true},
 		{"shorter than forever", `"retention_ms":0`, hour, true},
 		{"shorter, with other settings", day, hour + `,"max_size_bytes":10000000`, true},
+		{"expiring", day + `,"expire":true`, hour, true},
+		{"expire", hour + `,"tracked":true`, `"expire":true`, true},
+		{"expire, with a longer retention", hour + `,"tracked":true`, day + `,"expire":true`, false},
+		{"expire, already plain", hour, `"expire":true`, false},
+		{"keeping its jobs", day + `,"tracked":true`, hour, false},
+		{"no longer expiring", day + `,"expire":true`, hour + `,"expire":false`, false},
+		{"becoming tracked", day, hour + `,"tracked":true`, false},
 		{"still long enough", day, `"retention_ms":36000000`, false},
 		{"forever", day, `"retention_ms":0`, false},
 	} {
@@ -102,4 +109,13 @@ func TestMessagesDoNotExpireSoonerUnasked(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestExpireDoesNotDropALaterJobUnasked(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 3}, func(cl *simcluster.Cluster) {
+		at := cl.Leader()
+		sendTo(t, at, "POST ", `{"name":"t","tracked":true}`, 201)
+		sendTo(t, at, "POST /t/produce?delay=720h", "next month", 202)
+		require.Contains(t, sendTo(t, at, "PATCH /t", `{"expire":true}`, 409), "1 unacked messages")
+	})
 }

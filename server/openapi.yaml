@@ -73,6 +73,7 @@ paths:
         - {$ref: "#/components/parameters/dedup"}
         - {$ref: "#/components/parameters/ordered_partitions"}
         - {name: Content-Encoding, in: header, schema: {type: string}, description: zstd or gzip.}
+        - {name: X-Narad-Spare, in: header, schema: {type: string}, description: "Sent by a remote child whose parent has workers. An empty topic then holds only copies, which the retention may remove until its first consume."}
       requestBody:
         required: true
         content:
@@ -384,6 +385,7 @@ paths:
       operationId: apply
       tags: [topics]
       summary: Create and change topics and queues to match a file
+      description: A new topic is tracked, unless the file says otherwise.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Declarations"}}}
@@ -1047,7 +1049,7 @@ components:
       required: [topic, reason, failures]
       properties:
         topic: {type: string, description: The topic that the message failed in.}
-        reason: {type: string, enum: [max_deliveries, rejected, retention]}
+        reason: {type: string, enum: [max_deliveries, rejected, retention], description: "`retention` occurs only in the dead letters of earlier releases."}
         failures: {type: integer}
         error: {type: string, description: "The error text of the last failure that had one."}
     OpenMessage:
@@ -1299,14 +1301,15 @@ components:
       type: object
       properties:
         partitions: {type: integer, description: "3, the default, to 108; a tracked topic may have 1 or 2. It can only grow."}
-        retention_ms: {type: integer, format: int64, description: "0 (forever), or at least an hour; by default 7 days. A message is kept for at least this long, acked or not, and is removed after about twice this time. For a delayed message, or one in a backoff, it counts from the due time."}
+        retention_ms: {type: integer, format: int64, description: "0 (forever), or at least an hour; by default 7 days. A message is kept for at least this long, and is removed after about twice this time. A tracked topic keeps an open message until it is finished, unless it has `expire`."}
         visibility_timeout_ms: {type: integer, format: int64, description: "The length of a lease: at least 1, and by default 30,000. It can be changed later only on a tracked topic."}
         max_in_flight_per_partition: {type: integer, description: "The limit on leases: 1 to 1,048,576, or 0 for the default of 1024."}
         max_acked_ahead_per_partition: {type: integer, description: "The limit on messages acked above the first unacked one: 1 to 1,048,576, or 0 for the default of 1024. It has no effect in a tracked topic."}
         delete_acked: {type: boolean, description: "Removes messages once they are acked, without waiting for the retention."}
         max_size_bytes: {type: integer, format: int64, description: "The size of one copy of the topic at which produces get 429: at least 1,048,576, or 0 for no limit. A new topic has none, unless the server has a default. Acked messages count until they are removed; see `delete_acked`."}
         tracked: {type: boolean, description: "Gives messages IDs, headers, delays and delivery counts. Each field below turns it on, and it cannot be turned off."}
-        backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The delays after a message's first, second and later failures; the last one repeats. At most 16, each from 0 to a year, and less than `retention_ms` without a dead-letter topic."}
+        expire: {type: boolean, description: "Lets the retention remove open messages too, by their age. Delays and backoffs must then be shorter than the retention. An SQS queue has it. A plain topic always behaves so, and `false` is 400 there."}
+        backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The delays after a message's first, second and later failures; the last one repeats. At most 16, each from 0 to a year."}
         max_deliveries: {type: integer, description: "After this many failures, 1 to 1000, a message moves to `dead_letter_topic`. Set both or neither."}
         dead_letter_topic: {type: string, description: "PATCH removes it with `\"\"`, and 0 for `max_deliveries`."}
         dedup_window_ms: {type: integer, format: int64, description: "How long after a delivered message its `id` suppresses duplicates: 1 to 86,400,000, or 0 for the default of 600,000. A change applies to messages accepted after it."}
@@ -1416,7 +1419,7 @@ components:
         owner_node: {type: string}
         owner_liveness: {type: string}
         fanout_only: {type: boolean, description: "The topic has children, and the owner has no sign of consumers."}
-        paused_expiring: {type: boolean, description: The topic is paused or limited and an unacked message has used three quarters of its retention.}
+        paused_expiring: {type: boolean, description: "The topic expires messages, is paused or limited, and an unacked message has used three quarters of its retention."}
         segments: {type: integer}
         size_bytes: {type: integer, format: int64}
         oldest_offset: {type: integer, format: int64, description: "The lowest offset that can be replayed."}
@@ -1551,7 +1554,7 @@ components:
             lag_messages: {type: integer, format: int64, description: "Parent records that are not copied yet, due or not."}
             lag_complete: {type: boolean, description: "All owners of the parent have responded, and no live node holds an earlier message back. Otherwise the lag may be larger."}
             dropped_messages: {type: integer, format: int64, description: "Records that the parent lost before they were copied; absent if none."}
-            paused: {type: boolean, description: "Present only while paused. The parent's retention still applies."}
+            paused: {type: boolean, description: "Present only while paused. A parent that expires messages does not wait."}
             pause_reason: {type: string}
             partitions: {type: array, items: {$ref: "#/components/schemas/Cursor"}}
             remote: {$ref: "#/components/schemas/RemoteLink"}

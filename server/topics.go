@@ -151,6 +151,9 @@ func (q *createRequest) spec(d broker.TopicDefaults) (spec engine.TopicSpec, err
 	if p.NeedsTracking() && !valueOr(p.Tracked, true) {
 		return spec, badf("tracked is false, but every retry setting needs it; leave it out")
 	}
+	if !spec.IsTracked() && !valueOr(p.Expire, true) {
+		return spec, badf("a plain topic always expires its messages; also set tracked")
+	}
 	if spec.Ordered && !valueOr(p.DurableLeases, true) {
 		return spec, badf("durable_leases is false, but ordered needs it; leave it out")
 	}

@@ -103,13 +103,14 @@ func (l Loss) String() string {
 // after the change is as much of a surprise as one that goes at once.
 const lossMarginMs = 30 * 60 * 1000
 
-// LossFrom counts the messages that are too old for the retention in a patch, or nearly so, if that
-// is shorter than the topic's. The user must be allowed to make the change.
+// LossFrom counts the messages that a patch would make expire soon, or before they are due. The
+// user must be allowed to make the change.
 func (c *Call) LossFrom(name string, patch engine.TopicPatch) (Loss, error) {
-	retentionMs, shorter, err := c.shortensRetention(name, patch)
-	if !shorter {
+	retentionMs, sooner, err := c.expiresSooner(name, patch)
+	if !sooner {
 		return Loss{}, err
 	}
+	c.b.queue.FlushDispatch(name)
 	stats, err := c.b.queue.RetentionStats(name, max(retentionMs-lossMarginMs, 1))
 	if err != nil {
 		return Loss{}, err
@@ -120,8 +121,8 @@ func (c *Call) LossFrom(name string, patch engine.TopicPatch) (Loss, error) {
 // EventualLossFrom is like [Call.LossFrom], but counts the messages of any age. They are lost if
 // their consumers stay away.
 func (c *Call) EventualLossFrom(name string, patch engine.TopicPatch) (Loss, error) {
-	retentionMs, shorter, err := c.shortensRetention(name, patch)
-	if !shorter {
+	retentionMs, sooner, err := c.expiresSooner(name, patch)
+	if !sooner {
 		return Loss{}, err
 	}
 	c.b.queue.FlushDispatch(name)
@@ -140,14 +141,26 @@ func (c *Call) EventualLossFrom(name string, patch engine.TopicPatch) (Loss, err
 	return c.b.lossIn(stats), nil
 }
 
-// shortensRetention returns the retention in a patch, and whether the topic has a longer one.
-func (c *Call) shortensRetention(name string, patch engine.TopicPatch) (ms int64, shorter bool, _ error) {
-	spec := engine.TopicSpec{}.With(patch)
-	if ms = max(spec.RetentionMs, spec.Retention.Milliseconds()); ms == 0 {
+// expiresSooner returns a topic's retention after a patch, and whether open messages then expire
+// sooner than they do now.
+func (c *Call) expiresSooner(name string, patch engine.TopicPatch) (ms int64, sooner bool, _ error) {
+	if patch.Retention == nil && patch.RetentionMs == nil && patch.Expire == nil {
 		return 0, false, nil
 	}
 	t, err := c.Managed(name)
-	return ms, err == nil && (t.RetentionMs == 0 || ms < t.RetentionMs), err
+	if err != nil {
+		return 0, false, err
+	}
+	before := t.Expires()
+	after := engine.TopicSpec{Tracked: t.Tracked, Expire: t.Tracked && before}
+	after.RetentionMs = t.RetentionMs
+	after = after.With(patch)
+	expires := after.Expire || !after.IsTracked()
+	if c.b.state().Knows(metastore.LevelExpire) != nil { // an older member expires every topic
+		before, expires = true, true
+	}
+	ms = max(after.RetentionMs, after.Retention.Milliseconds())
+	return ms, expires && ms != 0 && (!before || t.RetentionMs == 0 || ms < t.RetentionMs), nil
 }
 
 // lossIn adds up the expired messages of a topic's partitions.
@@ -184,7 +197,7 @@ func (c *Call) requireNoLoss(name string, steps []engine.TopicPatch) error {
 			return err
 		}
 		if loss != (Loss{}) {
-			return lossError("nothing was changed: the shorter retention would delete %v; "+
+			return lossError("nothing was changed: the retention would then delete %v; "+
 				"use force to accept that", loss)
 		}
 	}
