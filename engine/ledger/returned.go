@@ -15,6 +15,7 @@ func (e Entry) returned() bool { return e.Failures > 0 || e.DueMs > e.ArrivedMs+
 func (l *Ledger) OldestReturned(now env.Instant) (offset int64, age time.Duration, found bool) {
 	var arrivedMs int64
 	for _, e := range l.open { // order-free: a minimum
+		e.ArrivedMs = max(e.ArrivedMs, -e.ArrivedMs) // see Entry
 		older := !found || e.ArrivedMs < arrivedMs || e.ArrivedMs == arrivedMs && e.Offset < offset
 		if older && e.returned() && e.Dying == 0 {
 			offset, arrivedMs, found = e.Offset, e.ArrivedMs, true
