@@ -38,7 +38,7 @@ SEQUENTIAL := ^narad/(engine|engine/internal/partition|wal|segment|cluster/move|
 
 .PHONY: help build test medium long soak lint race race-long sim determinism crash wipe-test mutants mutate \
 	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist \
-	kubernetes-test soak-test release-check container-test package-test macos-test windows-test arm64-test
+	kubernetes-test soak-test stored-data release-check container-test package-test macos-test windows-test arm64-test
 
 help:
 	@awk -F ':.*## ' '/^##@/ {printf "\n%s\n", substr($$0, 5)} \
@@ -227,6 +227,10 @@ reference: ## regenerate the generated pages in docs from their sources
 
 release-check: ## run all that the gate only samples or skips (hours); it resumes, and ONLY=REGEXP selects checks
 	.ci/release '$(ONLY)'
+
+stored-data: ## have the commit FROM write the data that server/compattest opens from then on
+	source=$$(mktemp -d); trap 'rm -r "$$source"' EXIT; git archive $(FROM) | tar -xC "$$source"; \
+		go test -count 1 ./server/compattest -run '^TestWrite$$' -source "$$source" -label $(FROM)
 
 dist: ## cross-compile release archives and packages into dist/; VERSION=0.1.0 names them
 	rm -rf dist

@@ -129,6 +129,7 @@ NONE < bench/volume # it is a disk for any system
 bench, bench/compare, bench/volume, internal/version < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
 NONE < server/sqs/clienttest # it has only tests, which treat the server as a black box
+NONE < server/compattest # it has only tests
 NONE < deploy/test # it has only tests, which treat the server as a black box
 internal/invariant < internal/testutil/testsize # only tests import it
 NONE < internal/testutil/docgen # only tests import it
