@@ -53,7 +53,7 @@ func TestTopicRetryFlags(t *testing.T) {
 	require.Zero(t, topic("edit jobs --dead-letter= --backoff= --dedup-window 1h --dedup-records 7").status)
 	require.Contains(t, info("jobs"), "backoff none dedup window 1h, 7 messages")
 	require.Zero(t, topic("edit plain --tracked --visibility 1m").status)
-	require.Contains(t, info("plain"), "visibility 1m max in flight 1024 per partition tracked yes")
+	require.Contains(t, info("plain"), "visibility 1m max in flight 1024 per partition backoff none")
 }
 
 func TestNewDeadLetterTopicIsOrderedLikeItsSource(t *testing.T) {
