@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +48,7 @@ func (f *tortureFlags) register(set *pflag.FlagSet) {
 	set.StringVar(&c.Binary, "binary", "",
 		"narad binary to test (default: build it, or without the source, the one beside this program)")
 	set.StringVar(&c.Dir, "dir", "",
-		"server directory on the file system under test (default: a temporary directory)")
+		"where to create the servers' directory, on the file system under test (default: the temporary directory)")
 	set.StringVar(&f.report, "report", "", "write an HTML report to `file`")
 	set.StringVar(&f.mutant, "mutant", "",
 		"inject the mutant `name` into the server; the run should then report a violation")
@@ -122,6 +123,7 @@ func (f *tortureFlags) run() int {
 	v.took = time.Since(start)
 	v.interrupted = ctx.Err() != nil
 	if len(v.failures) == 0 {
+		os.RemoveAll(f.config.Dir)
 		os.RemoveAll(work)
 	} else {
 		fmt.Printf("data kept in %s\n", f.config.Dir)
@@ -173,10 +175,12 @@ func runInstead(cmd *exec.Cmd) int {
 
 // prepare creates the server directory, and builds the server unless a binary was given.
 func (f *tortureFlags) prepare(work string) (err error) {
-	if f.config.Dir == "" {
-		f.config.Dir = filepath.Join(work, "server")
+	// The run kills servers and wipes their disks, so it must not find a real one's data in --dir.
+	parent := cmp.Or(f.config.Dir, work)
+	if err := os.MkdirAll(parent, 0o700); err != nil {
+		return err
 	}
-	if err := os.MkdirAll(f.config.Dir, 0o700); err != nil {
+	if f.config.Dir, err = os.MkdirTemp(parent, "narad-torture-"); err != nil {
 		return err
 	}
 	if f.config.Binary != "" {

@@ -51,6 +51,14 @@ func TestTortureWithoutGoUsesTheReleasedServer(t *testing.T) {
 	require.ErrorContains(t, planted.prepare(t.TempDir()), "needs the go tool")
 }
 
+func TestTortureLeavesTheDataInItsDirectoryAlone(t *testing.T) {
+	var f tortureFlags
+	given := t.TempDir()
+	f.config.Dir, f.config.Binary = given, "narad"
+	require.NoError(t, f.prepare(t.TempDir()))
+	require.Equal(t, given, filepath.Dir(f.config.Dir))
+}
+
 // The verdict and the HTML report list the violations.
 func TestTortureVerdict(t *testing.T) {
 	f := tortureFlags{report: filepath.Join(t.TempDir(), "report.html")}

@@ -210,7 +210,7 @@ func TestCheckConfigRehearsesTheTopicFile(t *testing.T) {
 	used, fresh := v.path(""), t.TempDir()
 	for _, topics := range []string{
 		"a: {max-deliveries: 1, dead-letter: typo}", "a: {parent: typo}", "a: {replicas: 3}",
-		"a: {schema: {type: 5}}", "a: {backoff: [8d]}", "a: , A: ",
+		"a: {schema: {type: 5}}", "a: {backoff: [8d], expire: true}", "a: , A: ",
 	} {
 		check(used, topics, exitFailed, "line 1: topic ")
 		check(fresh, topics, exitFailed, "line 1: topic ")

@@ -50,7 +50,7 @@ func (t *topicFlags) add(f *pflag.FlagSet) {
 	f.IntVar(&t.maxInFlight, "max-in-flight", 0,
 		"maximum leased messages per partition; 0 for the server's default")
 	f.IntVar(&t.maxAckedAhead, "max-acked-ahead", 0,
-		"in a plain topic, maximum acks beyond an unacked message, per partition; 0 for the default")
+		"in a plain topic, maximum acks beyond an unacked message, per partition")
 	f.BoolVar(&t.deleteAcked, "delete-acked", false,
 		"free the disk space of acked messages without waiting for the retention; =false turns it off")
 	f.String("max-size", "", "refuse produces while the topic stores this `size`, such as 20GiB; or none")
