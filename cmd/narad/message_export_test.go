@@ -265,7 +265,7 @@ func TestExportThroughAKill(t *testing.T) { // MSG-07, MSG-08
 	require.NoError(t, err)
 	defer api.Close()
 
-	for i, kind := range []string{"", "--tracked", "--ordered", "--durable-leases --replicas=3", "--ordered --replicas=3"} {
+	for i, kind := range []string{"--plain", "--tracked", "--ordered", "--durable-leases --replicas=3", "--ordered --replicas=3"} {
 		topic, replicated := fmt.Sprint("jobs", i), strings.Contains(kind, "replicas")
 		c.healthy(front)
 		c.command(front, "topic add "+topic+" "+kind, exitOK, "")

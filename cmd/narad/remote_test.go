@@ -102,7 +102,7 @@ func TestTwoClusters(t *testing.T) {
 		"NARAD_REMOTES_ALLOWED_PORTS="+url[strings.LastIndex(url, ":")+1:])
 	there.run("", "topic add orders")
 	there.run(copierPassword+"\n", "user add copier --grant produce:orders --user-password-stdin")
-	here.run("", "topic add orders")
+	here.run("", "topic add orders --expire") // so that there is a headroom
 	here.run(copierPassword+"\n", "remote add dr --username copier --remote-password-stdin "+
 		"--compression zstd --url "+url+" --ca-file "+ca)
 	const children = "/v1/topics/orders/children"

@@ -262,8 +262,8 @@ func TestSalvageChecksEveryMessageFirst(t *testing.T) {
   ordered: {ordered: true}
   typed: {tracked: true, schema: {type: object}}
   parent: {tracked: true}
-  brief: {parent: parent, retention: 1h}`)).status)
-	p.storeJobs(client.Outgoing{Key: []byte("k"), Payload: []byte("1"), Delay: time.Hour})
+  brief: {parent: parent, retention: 1h, expire: true}`)).status)
+	p.storeJobs(client.Outgoing{Key: []byte("k"), Payload: []byte("1"), Delay: 2 * time.Hour})
 	to := func(topic string) result { return p.narad("salvage", v.path("topics/jobs"), "--to", topic) }
 	require.Regexp(t, "nothing was produced.* schema", to("typed").stderr)
 	require.Regexp(t, "nothing was produced.* retention of brief", to("parent").stderr)

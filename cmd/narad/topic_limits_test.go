@@ -15,7 +15,7 @@ func TestLimitsWarnOfSurprises(t *testing.T) {
 		{line: "topic add exact --rate 10/s --burst 1s --concurrency 5 --weights a=2"},
 		{line: "topic edit exact --rate none", want: "the burst of exact has no effect"},
 		{line: "topic add idle --burst 1s", want: "the burst of idle has no effect"},
-		{line: "topic add wide --max-in-flight 2"},
+		{line: "topic add wide --max-in-flight 2 --plain"},
 		{line: "topic edit wide --concurrency 6", want: "turned on --tracked and --durable-leases"},
 		{line: "topic edit wide --concurrency 9", want: "only 2 leases per partition; raise it to 9"},
 		{line: "topic edit wide --concurrency 1 --rate 1/m --weights a=2"},

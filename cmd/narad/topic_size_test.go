@@ -18,7 +18,7 @@ func TestSizeLimitGuide(t *testing.T) { // LIM-09, LIM-10
 	testsize.Require(t, testsize.Medium) // it waits for acked messages to be deleted
 	server, c := servedDirectly(t)
 	require.Equal(t, exitOK, narad("", "topic", "add", "jobs", server).status)
-	for _, size := range []string{"20", "0", "", "-1GiB", "1,5GiB", "20 jobs", "99999999EiB"} {
+	for _, size := range []string{"20", "0", "-1GiB", "1,5GiB", "20 jobs", "99999999EiB"} {
 		r := narad("", "topic", "edit", "jobs", "--max-size="+size, server)
 		require.Contains(t, r.stderr, "--max-size must be at least 1MiB", size)
 	}

@@ -103,15 +103,18 @@ func TestWorkFailsAJobAtItsTimeout(t *testing.T) {
 }
 
 func TestFailingJobDoesNotSpin(t *testing.T) {
-	for name, test := range map[string]struct{ topic, status string }{
-		"plain": {"", "1"}, "no backoff": {"--tracked", "1"}, "no dead-letter topic": {"--tracked", "65"},
+	for name, test := range map[string]struct{ topic, status, line string }{
+		"plain":                     {"--plain", "1", "job failed"},
+		"no backoff":                {"", "1", "job failed"},
+		"no dead-letter topic":      {"", "65", "rejected job kept"},
+		"rejected in a plain topic": {"--plain", "65", "rejected job kept"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorkTest(t, test.topic, test.status, "0")
 			began := time.Now()
 			p := w.shell("--workers 1", "exit $(cat)")
 			w.await(p, 1, "job done")
-			w.await(p, 3, "job failed")
+			w.await(p, 3, test.line)
 			require.Greater(t, time.Since(began), 3*time.Second)
 		})
 	}
