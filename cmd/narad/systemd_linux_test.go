@@ -5,10 +5,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 
 	"narad/internal/testutil/testcluster"
 )
@@ -38,6 +40,26 @@ func TestBadConfigurationFailsTheUnit(t *testing.T) {
 		require.EqualError(t, serve.Run(), "exit status 2")
 		require.Regexp(t, "^STATUS=.*"+reason, next())
 	}
+}
+
+// A crash must not look like a bad configuration, although Go's status for it is 2 as well.
+func TestUnitRestartsAfterACrash(t *testing.T) {
+	unit, err := os.ReadFile("../../deploy/narad.service")
+	require.NoError(t, err)
+	require.Contains(t, string(unit), "\nRestart=on-failure\nRestartPreventExitStatus=2\n")
+	socket, next := notifySocket(t)
+	serve := exec.Command(buildBinary(t), "serve", "--data-dir", t.TempDir(), "--addr", "127.0.0.1:0")
+	serve.Env = []string{socket, "NARAD_SECURITY_ENABLED=false"}
+	for _, m := range regexp.MustCompile(`(?m)^Environment=(GO.*)`).FindAllSubmatch(unit, -1) {
+		serve.Env = append(serve.Env, string(m[1]))
+	}
+	require.NoError(t, serve.Start())
+	defer serve.Process.Kill()
+	require.Equal(t, "READY=1", next())
+
+	require.NoError(t, unix.Prlimit(serve.Process.Pid, unix.RLIMIT_CORE, &unix.Rlimit{}, nil))
+	require.NoError(t, serve.Process.Signal(unix.SIGSEGV))
+	require.ErrorContains(t, serve.Wait(), "signal: aborted")
 }
 
 // The first node of a cluster must not make "systemctl start" wait for the others.
