@@ -1,7 +1,8 @@
-# docker build -f deploy/Dockerfile -t narad .
+# docker build --pull -f deploy/Dockerfile -t narad .
 #
 # See docs/operations/containers.md. Podman needs "--format docker" to keep the health check.
 
+# The tag follows the latest patch, but only --pull replaces a copy that this machine has.
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./

@@ -13,7 +13,7 @@ x-environment: &environment
   NARAD_HTTP_TRUSTED_PROXIES: 172.29.42.2
 
 x-node: &node
-  build: {context: .., dockerfile: deploy/Dockerfile}
+  build: {context: .., dockerfile: deploy/Dockerfile, pull: true}
   command: [serve]
   restart: unless-stopped
   stop_grace_period: 30s # longer than http.shutdown_grace

@@ -19,7 +19,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true
       - run: .ci/run
 
   platforms:
@@ -37,7 +38,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true
       - run: go build -o bin/ ./cmd/...
       - run: .ci/smoke bin
       - if: runner.os == 'macOS'
@@ -50,7 +52,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true
       - run: make dist
       - run: go test ./docs -run TestArchive -dist "$PWD/dist"
       - uses: actions/upload-artifact@v4

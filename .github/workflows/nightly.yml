@@ -33,7 +33,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true
       - uses: mamba-org/setup-micromamba@v2
       - run: |
           sudo apt-get update
@@ -62,7 +63,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true
       - run: NARAD_TEST_SEED=${{ github.run_id }} make soak
 
   # Every shard must run the same binary, because a seed's run depends on the code.
@@ -72,7 +74,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true
       - run: go build -o narad-sim ./cmd/narad-sim
       - uses: actions/upload-artifact@v4
         with:
