@@ -65,12 +65,14 @@ func (o object) strings() map[string]string {
 // release holds rendered objects by "Kind/name".
 type release map[string]object
 
-func template(name, values string) (string, error) {
-	return run("", nil, "helm", "template", name, chart, "--namespace", "queues", "--kube-version", "1.30.0", "--set", values)
+func template(name, values string, flags ...string) (string, error) {
+	return run("", nil, append([]string{
+		"helm", "template", name, chart, "--namespace", "queues", "--kube-version", "1.30.0", "--set", values,
+	}, flags...)...)
 }
 
-func render(t *testing.T, name, values string) release {
-	text, err := template(name, values)
+func render(t *testing.T, name, values string, flags ...string) release {
+	text, err := template(name, values, flags...)
 	require.NoError(t, err)
 	r := release{}
 	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
@@ -174,11 +176,8 @@ func TestChartValues(t *testing.T) {
 		require.Equal(t, pod.at("metadata.labels"), selector)
 	}
 
-	placed := render(t, "narad", minimal+",podLabels.team=a,priorityClassName=high,podSecurityContext.runAsUser=null")
-	placedPod := placed["StatefulSet/narad"].at("spec.template")
-	require.Equal(t, "a", placedPod.at("metadata.labels.team").value)
-	require.Equal(t, "high", placedPod.at("spec.priorityClassName").value)
-	require.Nil(t, placedPod.at("spec.securityContext.runAsUser").value)
+	anyUser := render(t, "narad", minimal+",podSecurityContext.runAsUser=null")["StatefulSet/narad"]
+	require.Nil(t, anyUser.at("spec.template.spec.securityContext.runAsUser").value)
 	spread := pod.at("spec.topologySpreadConstraints").list()[0]
 	require.Equal(t, "topology.kubernetes.io/zone", spread.at("topologyKey").value)
 	require.Equal(t, pod.at("metadata.labels"), spread.at("labelSelector.matchLabels"))

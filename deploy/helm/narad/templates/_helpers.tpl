@@ -120,11 +120,11 @@ narad/topics: {{ quote . }}
       {{- end }}
 {{- with .Values.clusterTLSSecret }}
 - name: tls
-  secret: {secretName: {{ . }}, defaultMode: 0440}
+  secret: {secretName: {{ quote . }}, defaultMode: 0440}
 {{- end }}
 {{- with .Values.https.secret }}
 - name: https
-  secret: {secretName: {{ . }}, defaultMode: 0440}
+  secret: {secretName: {{ quote . }}, defaultMode: 0440}
 {{- end }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}
@@ -150,7 +150,7 @@ narad/topics: {{ quote . }}
 - {name: NARAD_USER, value: admin}
 - name: NARAD_PASS
   valueFrom:
-    secretKeyRef: {name: {{ . }}, key: admin-password}
+    secretKeyRef: {name: {{ quote . }}, key: admin-password}
 {{- end -}}
 
 {{/* A node's environment after NARAD_NODE_ID, given the chart's root and the name of the Secret. */}}
@@ -170,13 +170,13 @@ narad/topics: {{ quote . }}
 - {name: NARAD_CLUSTER_AUTO_REPLACE, value: "true"}
 - name: NARAD_ADMIN_PASSWORD
   valueFrom:
-    secretKeyRef: {name: {{ $secret }}, key: admin-password}
+    secretKeyRef: {name: {{ quote $secret }}, key: admin-password}
 - name: NARAD_CLUSTER_SECRET
   valueFrom:
-    secretKeyRef: {name: {{ $secret }}, key: cluster-secret}
+    secretKeyRef: {name: {{ quote $secret }}, key: cluster-secret}
 - name: NARAD_CLUSTER_SECRET_PREVIOUS
   valueFrom:
-    secretKeyRef: {name: {{ $secret }}, key: cluster-secret-previous, optional: true}
+    secretKeyRef: {name: {{ quote $secret }}, key: cluster-secret-previous, optional: true}
 {{- if .Values.topics }}
 - {name: NARAD_TOPIC_FILE, value: /etc/narad/topics.yaml}
 {{- end }}
@@ -210,7 +210,7 @@ narad/topics: {{ quote . }}
 {{- end }}
 {{- end }}
 {{- with .Values.extraEnv }}
-{{- toYaml . | nindent 12 }}
+{{ toYaml . }}
 {{- end }}
 {{- end -}}
 {{- end -}}

@@ -29,8 +29,8 @@ spec:
     {{- if and .Values.https.secret .Values.https.caKey }}
     - name: https
       secret:
-        secretName: {{ .Values.https.secret }}
-        items: [{key: {{ .Values.https.caKey }}, path: ca.crt}]
+        secretName: {{ quote .Values.https.secret }}
+        items: [{key: {{ quote .Values.https.caKey }}, path: ca.crt}]
     {{- end }}
 
 {{- define "narad.testStep" -}}
