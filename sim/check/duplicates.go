@@ -1,6 +1,7 @@
 package check
 
 import (
+	"path"
 	"slices"
 	"time"
 
@@ -276,6 +277,23 @@ func (p *partition) endUnreadIDs(end int64) {
 	for i := range p.unreadIDs {
 		p.unreadIDs[i].to = min(p.unreadIDs[i].to, end)
 	}
+}
+
+// hasBadSector reports whether a page of the partition's log is unreadable.
+func (n *Node) hasBadSector(p *partition) bool {
+	d := n.Machine.Disk()
+	_, dir, err := d.Lookup(d.Root(), p.directory())
+	if err != nil {
+		return false
+	}
+	files, _ := d.List(dir)
+	for _, f := range files {
+		_, file, err := d.Lookup(dir, f.Name)
+		if _, bad := d.Unreadable(file, 0, f.Size); err == nil && bad && path.Ext(f.Name) == logSuffix {
+			return true
+		}
+	}
+	return false
 }
 
 // couldNotRead reports whether repeat was committed while the partition had given up on original.

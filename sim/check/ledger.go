@@ -93,7 +93,7 @@ func (n *Node) seeJournal(v engine.Event) {
 		}
 		// Intermittent read errors do not last, so they are no reason to give up.
 		mayLast := n.IsInjected != nil && n.IsInjected(syscall.EIO) && !n.ReadErrors
-		if p != nil && v.Limit == event.LimitDamage && mayLast {
+		if p != nil && v.Limit == event.LimitDamage && (mayLast || n.hasBadSector(p)) {
 			p.unreadIDs = append(p.unreadIDs, unreadIDs{int64(len(p.records)), math.MaxInt64})
 		}
 	case event.LedgerFailed:

@@ -182,6 +182,7 @@ func (t *dedupTable) read(offset int64) (segment.Record, event.DedupLimit, error
 			return r, limitOfRead(err), err
 		}
 	}
+	t.p.dedupReports.unmute(event.LimitDamage) // this may be another record than the last time
 	return r, event.LimitDamage, err
 }
 
@@ -462,6 +463,13 @@ func (s *trackers) shareDedup() {
 type dedupReports struct {
 	mu         sync.Mutex
 	quietUntil map[event.DedupLimit]env.Instant
+}
+
+// unmute lets the next report of a limit through.
+func (r *dedupReports) unmute(limit event.DedupLimit) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.quietUntil, limit)
 }
 
 // reportDedupLimit reports that a limit may have let a duplicate through, at most once per
