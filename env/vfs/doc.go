@@ -28,9 +28,9 @@
 //	D7  A Dir.Sync that succeeds has made all the directory's names durable, whatever happened
 //	    before. One that fails with an I/O error means that the file system is broken: the
 //	    process must change no more names in it. A [Latch] enforces that.
-//	D8  A read may fail with EIO for a while, or until the page is written again as a whole. A
-//	    write to a part of such a page fails too. The error alone is no reason to give up data:
-//	    a [SectorWatch] decides that, and the page then reads as corrupt.
+//	D8  A read may fail with an I/O error ([IsIOError]) for a while, or until the page is written
+//	    again as a whole. A write to a part of such a page fails too. The error alone is no reason
+//	    to give up data: a [SectorWatch] decides that, and the page then reads as corrupt.
 //
 // # Implementations
 //

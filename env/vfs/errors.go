@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"errors"
+	"slices"
 	"syscall"
 )
 
@@ -17,5 +18,15 @@ func IsOutOfFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// IsIOError reports whether err means that the disk has failed a call (EIO).
-func IsIOError(err error) bool { return errors.Is(err, syscall.EIO) }
+// IsIOError reports whether err means that the disk, or the way to it, has failed a call. That is
+// not always EIO: Linux passes the device's own status on to a direct read and to a sync.
+func IsIOError(err error) bool { return mayBeBadSector(err) || isAny(err, outageErrors) }
+
+// mayBeBadSector reports whether err is an I/O error that a single bad sector can cause.
+func mayBeBadSector(err error) bool { return isAny(err, sectorErrors) }
+
+func isAny(err error, list []syscall.Errno) bool {
+	return err != nil && slices.ContainsFunc(list, func(e syscall.Errno) bool {
+		return errors.Is(err, e)
+	})
+}

@@ -11,11 +11,10 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 )
 
-// A read that fails with EIO does not say why. A sector may be worn, and then every retry fails
+// A failed read does not say whether it will last. A sector may be worn, and then every retry fails
 // too, and the data must be given up or nothing after it is ever read. But the error may also pass,
 // or the whole volume may be away, and then giving up would lose data that is intact. This file is
 // the one place that tells these apart (rule D8).
@@ -40,11 +39,11 @@ const (
 // SectorWatch turns a read error that lasts into corruption, which the checksums of every format
 // detect (rule D8).
 //
-// A call that fails with EIO makes its pages suspects, and [SectorWatch.Check] then reads them from
-// the disk once a second. A page is lost once it has failed 20 checks in a row, each of them
-// between two successful reads of another file from the same disk. Those reads bypass the page
-// cache, so no page is ever lost on a system without a [DirectReader]. Nor is one lost while more
-// than 1 MiB is unreadable.
+// An I/O error ([IsIOError]) makes the pages of its call suspects, and [SectorWatch.Check] then
+// reads them from the disk once a second. A page is lost once it has failed 20 checks in a row, each
+// of them between two successful reads of another file from the same disk. Those reads bypass the
+// page cache, so no page is ever lost on a system without a [DirectReader]. Nor is one lost while
+// more than 1 MiB is unreadable, or if the error says that the disk cannot be reached.
 //
 // Until then, calls return their errors. A lost page reads as filler, which [HasFiller] recognizes.
 // It stays as it is on the disk, and is no longer lost if it becomes readable again. Only a write
@@ -76,7 +75,7 @@ type LostRange struct {
 	Err      error
 }
 
-// suspect is a file in which a call has failed with EIO.
+// suspect is a file in which a call has met an I/O error.
 type suspect struct {
 	path string
 	id   ID
@@ -151,7 +150,7 @@ func (w *SectorWatch) suspects() []*suspect {
 // failed notes that a call on the bytes [from, to) of f has returned err. It reports whether more
 // pages have been lost since, in which case the call can succeed now.
 func (w *SectorWatch) failed(f *sectorFile, from, to int64, err error) (retry bool) {
-	if !errors.Is(err, syscall.EIO) {
+	if !IsIOError(err) {
 		return false
 	}
 	before := len(w.lostPages(f.ID()))
@@ -393,7 +392,7 @@ func (s *pageSearch) bisect(from, to int64) error {
 	switch {
 	case err == nil || err == io.EOF:
 		return nil
-	case !errors.Is(err, syscall.EIO):
+	case !mayBeBadSector(err):
 		return err
 	case to-from > PageSize:
 		middle := from + max(pageOf((to-from)/2), PageSize)
@@ -474,6 +473,9 @@ func readsData(f File) bool {
 // readFirstPage reports whether the disk returns data for the start of f. Zeros prove nothing,
 // because a hole is read without the disk.
 func readFirstPage(f File) (hasData bool, err error) {
+	// ext4 and btrfs serve a direct read from the page cache if they cannot do otherwise, as for
+	// encrypted, journaled or compressed data. A cached page would vouch for a disk that is away.
+	DropCache(f)
 	b := make([]byte, PageSize)
 	n, err := ReadDirect(f, b, 0)
 	if err != nil && err != io.EOF {

@@ -1,11 +1,9 @@
 package vfs
 
 import (
-	"errors"
 	"io"
 	"math"
 	"slices"
-	"syscall"
 )
 
 // This file has the handles of a [SectorWatch].
@@ -114,7 +112,7 @@ type sectorFile struct {
 func (f *sectorFile) ReadAt(p []byte, off int64) (int, error) {
 	for {
 		n, err := f.file.ReadAt(p, off)
-		if !errors.Is(err, syscall.EIO) {
+		if !IsIOError(err) {
 			return n, err
 		}
 		if lost := f.watch.lostPages(f.ID()); len(lost) > 0 {
@@ -225,7 +223,7 @@ func (f *sectorFile) replaceLost(from, to int64) error {
 		b := make([]byte, PageSize)
 		if _, err := f.file.ReadAt(b, page); err == nil || err == io.EOF {
 			continue // it is in the page cache, so the change will save it
-		} else if !errors.Is(err, syscall.EIO) {
+		} else if !IsIOError(err) {
 			return err
 		}
 		size, err := f.file.Size()
