@@ -1,8 +1,6 @@
 package sim
 
 import (
-	"syscall"
-
 	"narad/env"
 )
 
@@ -29,7 +27,8 @@ func (o Op) String() string {
 }
 
 // Fault is a way in which a file call fails. Half of the creations, renames and removals that fail
-// take effect all the same, unless the plan has NoEffect.
+// take effect all the same, unless the plan has NoEffect. With [MachineConfig.VariedErrors], EIO
+// stands for any I/O error, and ENOSPC for that of a quota too.
 type Fault uint8
 
 const (
@@ -245,12 +244,4 @@ func (f Fault) fails() bool {
 		return true
 	}
 	return false
-}
-
-// errno returns the error of a fault that makes a call of this kind fail.
-func (f Fault) errno(op Op) error {
-	if f == FailNoSpace || f == ShortWrite || (f == FailRetryable && op == OpSyncDir) {
-		return syscall.ENOSPC
-	}
-	return syscall.EIO
 }

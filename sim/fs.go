@@ -273,13 +273,13 @@ func (f *file) read(b []byte, off int64, direct bool) (n int, err error) {
 		return 0, dead
 	}
 	if a.failing() {
-		return 0, a.fail(a.fault.errno(a.op))
+		return 0, a.fail(a.errno())
 	}
 	if !early {
 		n, err = f.inner.ReadAt(b, off)
 	}
 	if bad, found := m.disk.Unreadable(f.ino(), off, off+int64(n)); found {
-		n, err = int(bad-off), a.fail(syscall.EIO)
+		n, err = int(bad-off), a.fail(a.unreadableErrno(direct))
 		clear(b[n:])
 	}
 	a.p.w.stats.BytesRead += int64(n)
@@ -326,7 +326,7 @@ func (f *file) write(a *fsAccess, b []byte, off int64) (int, error) {
 		if dead := a.wait(pendingOp{}); dead != nil {
 			return 0, dead
 		}
-		return n, a.fail(a.fault.errno(a.op))
+		return n, a.fail(a.errno())
 	}
 	if a.fault == LostWrite || a.fault == Misdirected {
 		return f.writeNowhere(a, b, off)
@@ -408,7 +408,7 @@ func (f *file) sync(to interface{ Sync() error }) error {
 		return dead
 	}
 	f.p.machine.disk.SyncFails(f.ino(), a.fault == SyncVisible)
-	return a.fail(a.fault.errno(a.op))
+	return a.fail(a.errno())
 }
 
 // Truncate implements vfs.File.

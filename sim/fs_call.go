@@ -39,6 +39,7 @@ const (
 	partFaultB
 	partFaultC
 	partSilent // selects a fault that the call does not report
+	partErrno  // the error of a call that fails
 )
 
 // pendingOp is the disk operation a parked task is waiting for. A crash may or may not apply it.
@@ -268,7 +269,7 @@ func (p *Process) do(op Op, to Target, path string, kind *fileKind, apply func()
 		if err := a.wait(pendingOp{}); err != nil {
 			return err
 		}
-		return a.fail(a.fault.errno(a.op))
+		return a.fail(a.errno())
 	}
 	early := a.early()
 	if early {
@@ -310,7 +311,7 @@ func (a *fsAccess) sync(inner interface{ Sync() error }) (err error) {
 	}
 	switch {
 	case a.failing():
-		err = a.fail(a.fault.errno(a.op))
+		err = a.fail(a.errno())
 	case !early:
 		err = inner.Sync()
 	}

@@ -22,6 +22,8 @@ type MachineConfig struct {
 	Loss      disk.Loss // the kind of power loss
 	Writeback int       // ppm of writes followed by a background writeback
 	Evict     int       // ppm of reads preceded by eviction of the file's pages
+	// VariedErrors makes a fault draw its error from the [DiskErrors]. Otherwise it is EIO or ENOSPC.
+	VariedErrors bool
 	// MountPoint is the path of a directory that, once it exists, cannot be renamed, replaced or
 	// removed.
 	MountPoint string
@@ -161,7 +163,8 @@ func (m *Machine) Rot(path string, file disk.Ino, bit int64) {
 
 // Spoil makes the page that holds byte off of a file unreadable until it is rewritten, and reports
 // whether it has; see [disk.Disk.Spoil]. Reads of the page then fail with EIO, and so do changes to
-// a part of it. path is used only for statistics.
+// a part of it. A direct read gets any error that a bad sector can cause, such as ENODATA.
+// path is used only for statistics.
 func (m *Machine) Spoil(path string, file disk.Ino, off int64) bool {
 	spoiled := m.disk.Spoil(file, off)
 	if spoiled {

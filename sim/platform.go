@@ -127,7 +127,7 @@ func (p *Process) flushDevice(path string, kind *fileKind) error {
 		}
 	}
 	if a.failing() {
-		return a.fail(a.fault.errno(a.op))
+		return a.fail(a.errno())
 	}
 	return nil
 }

@@ -1,13 +1,11 @@
 package check
 
 import (
-	"errors"
-	"syscall"
-
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/segment"
+	"narad/sim"
 	"narad/wal"
 )
 
@@ -29,7 +27,7 @@ func IsAlarm(v engine.Event) bool {
 	case event.LedgerLost:
 		return v.Cause != event.LossTorn // a torn tail loses only the ack window
 	case event.ClockMarkIgnored:
-		return !errors.Is(v.Err, syscall.EIO) // a failed read says nothing about the contents
+		return !sim.IsIOError(v.Err) // a failed read says nothing about the contents
 	case dispatch.SpillDamaged, event.CleanMarkIgnored, event.SectorsLost, event.ScrubFound:
 		return true
 	}

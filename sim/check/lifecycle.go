@@ -1,7 +1,6 @@
 package check
 
 import (
-	"errors"
 	"maps"
 	"slices"
 	"syscall"
@@ -13,6 +12,7 @@ import (
 	"narad/env"
 	"narad/internal/base"
 	"narad/internal/metastore"
+	"narad/sim"
 	"narad/sim/model"
 )
 
@@ -303,7 +303,7 @@ func (n *Node) refuseAll(topic string, refused bool) {
 // crash leaves behind is never a reason.
 func (n *Node) refusedTopic(v event.TopicRefused) {
 	n.refuseAll(v.Topic.Name, true)
-	if !errors.Is(v.Err, syscall.EIO) && !errors.Is(v.Err, syscall.ENOSPC) {
+	if !sim.IsDiskError(v.Err) {
 		n.fail(model.Violate("INV-25", "%v", v.Err))
 	}
 }

@@ -3,7 +3,6 @@ package workload
 import (
 	"errors"
 	"slices"
-	"syscall"
 	"time"
 
 	"narad/engine"
@@ -11,6 +10,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
+	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"
 )
@@ -209,7 +209,7 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 	case err != nil && n.check.WaiveDiskError(check.FailedSettle, err):
 		out = model.Unknown // the partition could not be opened
 	case (r.plan.ReadErrors > 0 || r.plan.LookupErrors) &&
-		errors.Is(err, engine.ErrRefused) && errors.Is(err, syscall.EIO):
+		errors.Is(err, engine.ErrRefused) && sim.IsIOError(err):
 		n.check.Waive(check.FailedSettle, check.DiskFault)
 		return // the partition could not be opened, and nothing has changed
 	case err != nil:

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"narad/cluster"
@@ -14,6 +13,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/record"
+	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"
 )
@@ -277,10 +277,8 @@ func (f *clusterRun) hadDiskFault() bool { return f != nil && f.diskFailed }
 
 // isPeerIOError is like ioError for errors from a peer, which arrive only as text.
 func (f *clusterRun) isPeerIOError(err error) bool {
-	causes := []error{
-		syscall.EIO, syscall.ENOSPC, record.ErrChecksum, record.ErrMagic,
-		engine.ErrNotPlaced, engine.ErrDiskFull, engine.ErrDiskStalled,
-	}
+	causes := append(sim.DiskErrors(), record.ErrChecksum, record.ErrMagic,
+		engine.ErrNotPlaced, engine.ErrDiskFull, engine.ErrDiskStalled)
 	for _, cause := range causes {
 		if f.diskFailed && strings.Contains(err.Error(), cause.Error()) {
 			return true

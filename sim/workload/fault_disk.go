@@ -6,7 +6,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"narad/internal/record"
@@ -451,7 +450,7 @@ func (n *node) lookupErrors() {
 // frame whose sync failed can vanish between two reads in one recovery if its pages are evicted.
 // That attempt fails, and the next one finds the end of the log before the frame.
 func ioError(err error) bool {
-	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) ||
+	return sim.IsDiskError(err) ||
 		errors.Is(err, record.ErrChecksum) || errors.Is(err, record.ErrMagic)
 }
 

@@ -84,17 +84,18 @@ func (r *run) addNode(name string) {
 	rate := r.rate()
 	offset := r.w.Duration(0, 2*time.Second) - time.Second
 	m := r.w.Machine(name, sim.MachineConfig{
-		Personality: r.plan.Personality,
-		Platform:    r.plan.Platform,
-		RatePPM:     rate,
-		WallOffset:  offset,
-		WallShift:   r.plan.wallShift(),
-		Latency:     r.plan.Latency,
-		Writeback:   r.plan.Writeback,
-		Evict:       r.plan.Evict,
-		Faults:      r.plan.machineFaults(),
-		Loss:        r.plan.loss(),
-		MountPoint:  r.plan.mountPoint(),
+		Personality:  r.plan.Personality,
+		Platform:     r.plan.Platform,
+		RatePPM:      rate,
+		WallOffset:   offset,
+		WallShift:    r.plan.wallShift(),
+		Latency:      r.plan.Latency,
+		Writeback:    r.plan.Writeback,
+		Evict:        r.plan.Evict,
+		Faults:       r.plan.machineFaults(),
+		Loss:         r.plan.loss(),
+		MountPoint:   r.plan.mountPoint(),
+		VariedErrors: true,
 	})
 	n := &node{run: r, name: name, m: m}
 	n.blackBox = r.plan.hasReplicas() || r.plan.hasRestores() || r.plan.service() != ""

@@ -7,10 +7,8 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
-	"narad/committer"
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
@@ -74,7 +72,9 @@ type specimen struct {
 func (r *run) damageCopies() {
 	s := &specimen{run: r, acked: map[string]bool{}, ids: map[string]engine.Incarnation{}}
 	s.inWAL = r.w.Chance(1, 3)
-	s.m = r.w.Machine("spare", sim.MachineConfig{Latency: steadyLatency(), Platform: r.plan.Platform})
+	s.m = r.w.Machine("spare", sim.MachineConfig{
+		Latency: steadyLatency(), Platform: r.plan.Platform, VariedErrors: true,
+	})
 	if err := s.serve(s.fill); err != nil {
 		r.fail("INV-02", "spare: failed to start: %v", err)
 	}
@@ -449,12 +449,11 @@ func (s *specimen) checkQuarantined(eng *engine.Internals) {
 // needsCleanMark reports whether some damage to a file can be detected only with the clean mark,
 // the file in which a graceful stop records where each log ended. Without the mark:
 //
-//   - a wrong consumer.offset passes, because it has no checksum,
 //   - a shortened, older or missing WAL or spill log looks like the result of a crash, and
 //   - a missing partition looks like one that was never written.
 func (s *specimen) needsCleanMark(name string) bool {
 	holdsSpill := isUnder(name, s.waitingIn()) || isUnder(s.waitingIn(), name)
-	return path.Base(name) == committer.OffsetFile || holdsSpill || isPartitionDir(name)
+	return holdsSpill || isPartitionDir(name)
 }
 
 // waitingIn returns the directory that has the messages of spilledTopic.
@@ -566,7 +565,7 @@ func (s *specimen) consume(
 ) ([]*engine.Delivery, error) {
 	for end := s.e.Now().Add(badSectorTime); ; s.e.Sleep(time.Second) {
 		ds, err := eng.ConsumeBatch(request, count, nil)
-		undecided := errors.Is(err, syscall.EIO) ||
+		undecided := sim.IsIOError(err) ||
 			errors.Is(err, engine.ErrEmpty) && request.Wait == stepTimeout && len(eng.UnreadableFiles()) > 0
 		if !undecided {
 			return ds, err
