@@ -78,7 +78,7 @@
 //	raft/raft.db     Raft's log, term, vote and elections, in buckets "logs" and "conf"
 //	raft/fsm.db      the replica: the buckets of package metastore, and the bucket meta
 //	raft/snapshots/  the last two snapshots, which are copies of fsm.db
-//	raft/volume      cluster only: the node and volume names, as JSON
+//	raft/volume      cluster only: the node and volume names, as JSON with a checksum
 //	raft/lock        locked by the process that has the store open
 //
 // The first two are bbolt files. Each value is followed by a 4-byte CRC-32C of its bucket, key and

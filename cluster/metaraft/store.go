@@ -136,6 +136,7 @@ func start(dataDir string, c Config) (*Store, error) {
 	if err := statefile.MarkFormat(root); err != nil {
 		return nil, errors.Join(err, s.lock.Close())
 	}
+	addVolumeChecksum(s.dir)
 	if info, err := root.Stat(raftDir); err == nil {
 		s.dirBirth = info.ID.Birth
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -19,7 +20,7 @@ import (
 
 const volumeFile = "volume" // in raft/; absent on a single node
 
-// volume is the JSON content of volumeFile, which identifies the directory as a cluster server.
+// volume identifies the directory as a cluster server.
 type volume struct {
 	Node string `json:"node"` // empty until the first start
 	Name string `json:"name"` // random
@@ -36,6 +37,19 @@ type volume struct {
 	Duplicate string `json:"duplicate,omitempty"`
 }
 
+// storedVolume is the JSON content of volumeFile.
+type storedVolume struct {
+	volume
+	// Checksum is the result of sum. An older release leaves it out.
+	Checksum *uint32 `json:"checksum,omitempty"`
+}
+
+// sum returns the CRC-32 of v's JSON.
+func (v volume) sum() uint32 {
+	b, _ := json.Marshal(v) // strings and booleans cannot fail
+	return crc32.ChecksumIEEE(b)
+}
+
 func randomName() string {
 	var b [8]byte
 	rand.Read(b[:])
@@ -43,7 +57,12 @@ func randomName() string {
 }
 
 // readVolume reads volumeFile. It returns the zero value for a single node.
-func readVolume(dir string) (v volume, err error) {
+func readVolume(dir string) (volume, error) {
+	stored, err := readStoredVolume(dir)
+	return stored.volume, err
+}
+
+func readStoredVolume(dir string) (v storedVolume, err error) {
 	path := filepath.Join(dir, volumeFile)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -52,15 +71,28 @@ func readVolume(dir string) (v volume, err error) {
 	if err != nil {
 		return v, err
 	}
-	if err := json.Unmarshal(b, &v); err != nil || v.Name == "" {
-		return volume{}, &metastore.CorruptError{File: path, Why: "it names no volume"}
+	// An unknown field is an error, because a flipped bit in a key would drop its value.
+	if err := decode(b, &v); err != nil || v.Name == "" {
+		return storedVolume{}, &metastore.CorruptError{File: path, Why: "it names no volume"}
+	}
+	if v.Checksum != nil && *v.Checksum != v.sum() {
+		return storedVolume{}, &metastore.CorruptError{File: path, Why: "it fails its checksum"}
 	}
 	return v, nil
 }
 
+// addVolumeChecksum rewrites a volumeFile that has no checksum. If that fails, as on a full disk, the
+// file stays usable and the next start tries again.
+func addVolumeChecksum(dir string) {
+	if v, err := readStoredVolume(dir); err == nil && !v.singleNode() && v.Checksum == nil {
+		_ = v.write(dir)
+	}
+}
+
 // write durably replaces the file.
 func (v volume) write(dir string) error {
-	b, err := json.Marshal(v)
+	sum := v.sum()
+	b, err := json.Marshal(storedVolume{v, &sum})
 	if err != nil {
 		return err
 	}

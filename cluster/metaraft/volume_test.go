@@ -187,3 +187,28 @@ func TestSingleNodesCannotMerge(t *testing.T) {
 		require.NoError(t, s.Close())
 	})
 }
+
+// A flipped bit must not turn a volume into another server, or lift a fence.
+func TestVolumeFileDetectsEveryFlippedBit(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, volumeFile)
+	older := `{"node":"n1","name":"0123456789abcdef","settled":true,"fenced":"a reason"}`
+	require.NoError(t, os.WriteFile(path, []byte(older), 0o600))
+	want, err := readVolume(dir)
+	require.NoError(t, err)
+	require.Equal(t, volume{Node: "n1", Name: "0123456789abcdef", Admitted: true, Fenced: "a reason"}, want)
+
+	addVolumeChecksum(dir)
+	b, err := os.ReadFile(path)
+	require.NoError(t, err)
+	for bit := range 8 * len(b) {
+		b[bit/8] ^= 1 << (bit % 8)
+		require.NoError(t, os.WriteFile(path, b, 0o600))
+		if got, err := readVolume(dir); err == nil { // the case of a key is irrelevant
+			require.Equal(t, want, got, "%s", b)
+		} else {
+			require.ErrorAs(t, err, new(*metastore.CorruptError))
+		}
+		b[bit/8] ^= 1 << (bit % 8)
+	}
+}
