@@ -516,11 +516,11 @@ func TestOffsetFileWrongSizeIsReplaced(t *testing.T) {
 	}
 }
 
-// A higher frontier that an older release wrote to consumer.offset is not overwritten.
+// The frontier in consumer.offset is not overwritten if it is the only one.
 func TestOffsetFileNeverRegresses(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
-	r.place(k, AheadFile, append(slotBytes(1, 3, 5), make([]byte, aheadSize-512)...))
+	r.place(k, AheadFile, make([]byte, aheadSize))
 	r.place(k, OffsetFile, encodeOffset(50))
 	require.Equal(t, int64(50), r.seed(k).Committed)
 	r.c.Resync(k)
@@ -539,7 +539,7 @@ func TestOffsetFileWaitsForWindow(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		r := newRig(t, 1, nil)
 		k := part0(0)
-		r.place(k, AheadFile, append(slotBytes(1, 3, 5), make([]byte, aheadSize-512)...))
+		r.place(k, AheadFile, make([]byte, aheadSize))
 		r.place(k, OffsetFile, encodeOffset(50))
 		r.seed(k)
 		r.ack(k, 51)
@@ -1467,8 +1467,8 @@ func TestFailedResyncKeepsForeignRecords(t *testing.T) {
 	require.Equal(t, int64(1), s.Committed)
 }
 
-// REC-03, REC-10, REC-11, COM-32, BUG-111: recovery takes the larger frontier, drops the offsets
-// that it covers, and advances it over those that directly follow it.
+// REC-03, REC-10, REC-11, COM-32, BUG-111: recovery takes the newest slot, or else consumer.offset, and
+// clamps the result to the log.
 func TestRecover(t *testing.T) {
 	type want struct {
 		committed int64
@@ -1489,11 +1489,9 @@ func TestRecover(t *testing.T) {
 		{"slot alone", slot(4, 6, 9), nil, 100, want{4, []int64{6, 9}, false}},
 		{"offset alone", nil, encodeOffset(7), 100, want{7, nil, false}},
 		{"offset lags", slot(4, 6), encodeOffset(2), 100, want{4, []int64{6}, false}},
-		{"offset leads", slot(4, 6, 9), encodeOffset(6), 100, want{6, []int64{9}, false}},
-		{"offset meets the next", slot(4, 6, 7, 9), encodeOffset(5), 100, want{7, []int64{9}, false}},
-		{"offset leads all", slot(4, 6, 9), encodeOffset(50), 100, want{50, nil, false}},
+		{"offset leads", slot(4, 6, 9), encodeOffset(6), 100, want{4, []int64{6, 9}, false}},
 		{"clamped offset", nil, encodeOffset(50), 8, want{7, nil, true}},
-		{"flipped bit in offset", slot(4, 6), encodeOffset(4 | 1<<24), 8, want{4, []int64{6}, true}},
+		{"flipped bit in offset", slot(4, 6), encodeOffset(4 | 1<<24), 8, want{4, []int64{6}, false}},
 		{"clamped slot", slot(20, 22), nil, 10, want{9, nil, true}},
 		{"offsets beyond the log", slot(4, 6, 9, 12), nil, 10, want{4, []int64{6, 9}, true}},
 		{"nothing left of the log", slot(4, 6), encodeOffset(3), 0, want{-1, nil, true}},
@@ -1523,16 +1521,21 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// After a clean shutdown, a consumer.offset that leads is wrong, unless a newer slot was lost.
-func TestRecoverClean(t *testing.T) {
+// A consumer.offset that leads is wrong, unless the remains of a newer slot agree with it.
+func TestRecoverWithLeadingOffsetFile(t *testing.T) {
+	corrupt := slotBytes(1, 3, 6)
+	corrupt[0] ^= 1
 	for name, c := range map[string]struct {
 		other        []byte
 		offset, want int64
 	}{
-		"equal":              {nil, 4, 4},
-		"other slot blank":   {nil, 6, 4},
-		"other slot older":   {slotBytes(1, 1, 2), 6, 4},
-		"other slot corrupt": {[]byte("no slot"), 6, 6},
+		"equal":                  {nil, 4, 4},
+		"other slot blank":       {nil, 6, 4},
+		"other slot older":       {slotBytes(1, 1, 2), 6, 4},
+		"other slot foreign":     {slotBytes(2, 3, 6), 6, 4},
+		"other slot garbage":     {[]byte("no slot"), 6, 4},
+		"corrupt slot agrees":    {corrupt, 6, 6},
+		"corrupt slot disagrees": {corrupt, 7, 4},
 	} {
 		r := newRig(t, 1, nil)
 		slots := make([]byte, aheadSize)
@@ -1542,7 +1545,7 @@ func TestRecoverClean(t *testing.T) {
 		r.place(part0(0), OffsetFile, encodeOffset(c.offset))
 		dir, err := r.root.OpenDir("p0")
 		require.NoError(t, err)
-		s, report, err := RecoverClean(dir, 1, 100)
+		s, report, err := Recover(dir, 1, 100)
 		require.NoError(t, err, name)
 		require.Equal(t, c.want, s.Committed, name)
 		require.Equal(t, c.want != c.offset, report.OffsetIgnored, name)

@@ -93,8 +93,8 @@
 // The file holds the frontier as 8 big-endian bytes, overwritten in place with a single-sector
 // write. It counts as absent if it has any other size or holds a value below -1. A missing or
 // wrongly sized file is replaced via consumer.offset.tmp, because a size that became durable before
-// the contents would read as frontier 0. Readers must take the larger frontier of the two files, as
-// [Recover] does.
+// the contents would read as frontier 0. The file has no checksum, so it never overrules an intact
+// consumer.ahead; see [Recover].
 //
 // # Crash safety
 //

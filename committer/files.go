@@ -43,6 +43,8 @@ type SlotReport struct {
 	Lost string
 
 	raw []byte // the record's bytes, padded to whole sectors
+	// unverifiedFrontier is the frontier field of a corrupt slot, and -1 for any other.
+	unverifiedFrontier int64
 }
 
 // Slots describes a consumer.ahead file.
@@ -140,8 +142,11 @@ func chooseSlots(data []byte, identity uint64) Slots {
 func reportSlot(slot []byte, index int, identity uint64) SlotReport {
 	r, err := decodeSlot(slot)
 	report := SlotReport{Identity: r.identity, Sequence: r.seq, State: r.state}
+	report.unverifiedFrontier = -1
 	if err == nil {
 		report.raw = rawRecord(slot)
+	} else if !errors.Is(err, ErrBlank) && len(slot) >= headerSize {
+		report.unverifiedFrontier = int64(binary.LittleEndian.Uint64(slot[frontierAt:]))
 	}
 	if err == nil && identity != 0 && r.identity != identity {
 		err = fmt.Errorf("%w: %016x", ErrForeign, r.identity)

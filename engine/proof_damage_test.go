@@ -298,22 +298,6 @@ var exemptions = []exemption{
 		},
 	},
 	{
-		// consumer.offset is 8 bytes without a checksum. The larger of the two frontiers wins
-		// clamped with a warning to the end of the log. A larger number therefore
-		// settles the offsets below it, and a smaller one has no effect.
-		"consumer.offset altered to a larger frontier",
-		func(c opened) bool {
-			if kindOf(c.path) != "consumer.offset" && !strings.HasSuffix(c.what, "consumer.offset") {
-				return false
-			}
-			moved := map[place]bool{}
-			for _, at := range c.moved {
-				moved[at] = true
-			}
-			return c.only(func(at place) bool { return moved[at] })
-		},
-	},
-	{
 		// Partition log frames record their offset but not their partition. If two partitions have
 		// frames of the same layout whose messages differ in only one sector, swapping that sector
 		// swaps the frames.

@@ -94,30 +94,31 @@ func TestUnlinkedSpillLogAcceptsNothing(t *testing.T) {
 	})
 }
 
-// COM-32: the larger frontier wins, unless a graceful stop proves consumer.offset wrong.
+// COM-32: no flipped bit in consumer.offset skips a message, however the node has stopped.
 func TestOffsetFileAhead(t *testing.T) {
-	for _, graceful := range []bool{true, false} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(one(time.Minute))
-			l.sendNumbered("t", 0, 0, 10)
-			require.NoError(t, l.ack(l.mustConsume("t")))
-			if l.sleep(5 * time.Second); graceful {
-				l.close()
-			} else {
-				l.m.CrashProcess()
-			}
-			l.tamper("topics/t/p00000/consumer.offset", replaceBy(binary.BigEndian.AppendUint64(nil, 4)))
-			l.mustBoot()
-			if !graceful {
-				require.Equal(t, numbered(5, 10), l.drained("t", 0))
-				return
-			}
-			l.mustConsume("t")
-			stops["power"](l) // the repair persists after the clean mark is gone
-			require.Equal(t, numbered(1, 10), l.drained("t", 0))
-			require.Equal(t, 1, count[event.OffsetFileRepaired](l))
-		})
+	for name, stop := range map[string]func(*lab){
+		"graceful": func(l *lab) { l.close() },
+		"crash":    func(l *lab) { l.m.CrashProcess() },
+		"power":    func(l *lab) { l.m.PowerLoss() },
+	} {
+		for _, frontier := range []uint64{4, 1 << 40} { // within the log, and beyond its end
+			inWorld(t, func(l *lab) {
+				l.mustBoot()
+				l.topic(one(time.Minute))
+				l.sendNumbered("t", 0, 0, 10)
+				require.NoError(t, l.ack(l.mustConsume("t")))
+				l.sleep(70 * time.Second) // until consumer.offset is synced
+				stop(l)
+				flipped := binary.BigEndian.AppendUint64(nil, frontier)
+				l.tamper("topics/t/p00000/consumer.offset", replaceBy(flipped))
+				l.mustBoot()
+				l.mustConsume("t")
+				stops["power"](l) // the repair is durable
+				require.Equal(t, numbered(1, 10), l.drained("t", 0), name)
+				require.Equal(t, 1, count[event.OffsetFileRepaired](l), name)
+				require.Zero(t, count[event.FrontierClamped](l), name)
+			})
+		}
 	}
 }
 
@@ -185,24 +186,6 @@ func TestRetentionAfterWALRestore(t *testing.T) {
 			require.NoError(t, err)
 			require.EqualValues(t, 1, removed.Records)
 		})
-	})
-}
-
-// A consumer.offset beyond the end of the log is reported as a clamp, even after a graceful stop.
-func TestOffsetFileBeyondTheLog(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(time.Minute))
-		l.sendNumbered("t", 0, 0, 3)
-		l.sleep(time.Second)
-		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.close()
-		beyond := binary.BigEndian.AppendUint64(nil, 99)
-		l.tamper("topics/t/p00000/consumer.offset", replaceBy(beyond))
-		l.mustBoot()
-		require.Equal(t, numbered(1, 3), l.drained("t", 0))
-		require.Equal(t, 1, count[event.FrontierClamped](l))
-		require.Zero(t, count[event.OffsetFileRepaired](l), "it is reported once")
 	})
 }
 

@@ -75,8 +75,8 @@ type (
 		Frontier int64 // as found in the files
 		HW       int64
 	}
-	// OffsetFileRepaired reports a consumer.offset that was ahead of consumer.ahead after a
-	// graceful shutdown. The engine has rewritten it, so no message is skipped.
+	// OffsetFileRepaired reports a consumer.offset that was ahead of consumer.ahead. The engine has
+	// rewritten it, so no message is skipped.
 	OffsetFileRepaired struct {
 		Key             base.Key
 		Found, Frontier int64

@@ -66,7 +66,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelWarn, "could not remove expired messages; retrying",
 			partitionAttrs(v.Key, "error", v.Err)
 	case event.FrontierClamped:
-		return slog.LevelError, "consumer state was ahead of its partition log and was clamped: the disk lost synced data, or consumer.offset is corrupt",
+		return slog.LevelError, "consumer state was ahead of its partition log and was clamped: the disk lost synced data",
 			partitionAttrs(v.Key, "frontier", v.Frontier, "high_watermark", v.HW)
 	case event.OffsetFileRepaired:
 		return slog.LevelWarn, "repaired a corrupt consumer.offset from consumer.ahead",

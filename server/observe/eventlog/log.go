@@ -161,8 +161,6 @@ func neverSuppressed(v engine.Event) bool {
 		event.ReplicaQuarantined, event.ReplicaMended, event.ReplicaLost, event.PartitionKept,
 		event.ScrubFound:
 		return true
-	case event.LeaseTableOpened:
-		return v.Report.OffsetAhead()
 	case event.WAL:
 		_, damaged := v.Event.(wal.Damaged)
 		return damaged

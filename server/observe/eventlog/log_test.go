@@ -187,17 +187,6 @@ func TestLogRepeats(t *testing.T) {
 	}
 }
 
-// The warning is the only record of the offsets skipped because of a damaged consumer.offset.
-func TestLogNamesEachSkippedRange(t *testing.T) {
-	var events []engine.Event
-	for p := range int32(2 * repeatAll) {
-		report := committer.Report{AheadFrontier: 4, OffsetFrontier: 68}
-		events = append(events, event.LeaseTableOpened{Key: base.Key{Partition: p}, Report: report})
-	}
-	got := lines(slog.LevelWarn, events...)
-	require.Equal(t, len(events), strings.Count(got, "from=5 to=68\n"))
-}
-
 // Deleting a topic that is in use is routine. It causes no log line about a missing directory.
 func TestDeletedTopicLogsNoWarning(t *testing.T) {
 	deleted := event.Consumer{Event: committer.Abandoned{Key: base.Key{Topic: "orders"}, Retired: true}}

@@ -121,12 +121,6 @@ func consumerDamage(v event.LeaseTableOpened) (level slog.Level, text string, at
 			damage = errors.Join(damage, slot.Err)
 		}
 	}
-	if damage == nil && v.Report.OffsetAhead() {
-		return slog.LevelWarn, "using a consumer.offset that is unexpectedly ahead of consumer.ahead; " +
-				"if it is corrupt, unacked messages are skipped: replay them",
-			partitionAttrs(v.Key, "from", v.Report.AheadFrontier+1, "to", v.Report.OffsetFrontier)
-	}
-
 	damage = errors.Join(damage, v.Report.OffsetErr)
 	if damage == nil {
 		return slog.LevelDebug, "", nil

@@ -145,11 +145,7 @@ func (x *inspector) checkConsumerState(
 	d vfs.Dir, n, ahead, offset *Node, o owner, tracked *ledger.State,
 ) {
 	p := n.Partition
-	read := committer.Recover
-	if x.clean {
-		read = committer.RecoverClean
-	}
-	s, r, err := read(d, o.identity(), p.HighWatermark)
+	s, r, err := committer.Recover(d, o.identity(), p.HighWatermark)
 	if err != nil {
 		return // already reported for the unreadable file
 	}
@@ -171,12 +167,11 @@ func (x *inspector) checkConsumerState(
 	if offset != nil && offset.Frontier != nil {
 		c.OffsetFrontier = offset.Frontier
 		switch {
-		case r.OffsetIgnored && !r.Clamped:
+		case r.OffsetIgnored:
 			x.damage(offset, 0, offset.Size, "offset",
-				fmt.Sprintf("its frontier %d is above consumer.ahead's %d after a clean shutdown",
+				fmt.Sprintf("its frontier %d is above consumer.ahead's %d",
 					r.OffsetFrontier, r.AheadFrontier),
 				"The server repairs it from consumer.ahead. No message is lost.", adviceState)
-			return
 		case c.AheadFrontier == nil || *c.AheadFrontier < *c.OffsetFrontier:
 			c.Wins = offsetName
 		case *c.AheadFrontier == *c.OffsetFrontier:
@@ -186,14 +181,7 @@ func (x *inspector) checkConsumerState(
 
 	if c.AheadFrontier != nil && c.OffsetFrontier != nil && c.Wins != "both" {
 		offset.Summary += fmt.Sprintf("; %s wins, with %d",
-			c.Wins, max(*c.AheadFrontier, *c.OffsetFrontier))
-	}
-	if c.Wins == offsetName && c.AheadFrontier != nil {
-		x.note(offset, 0, "offset-leads",
-			fmt.Sprintf("its frontier %d is above consumer.ahead's %d",
-				*c.OffsetFrontier, *c.AheadFrontier),
-			"The higher frontier is used. This is expected after running an older release, "+
-				"or after a power loss that followed an unclean shutdown.")
+			c.Wins, r.Frontier)
 	}
 	if r.Clamped {
 		x.settledAboveLog(ahead, offset, p, r)
@@ -257,11 +245,7 @@ func (x *inspector) settledAboveLog(ahead, offset *Node, p *Partition, r committ
 				effect, adviceLost)
 		}
 	}
-	if offset != nil && r.OffsetFrontier >= p.HighWatermark {
-		if r.Slots.Newest >= 0 {
-			effect = "The file is damaged, or the end of the log is missing. " +
-				"The server uses consumer.ahead."
-		}
+	if offset != nil && !r.OffsetIgnored && r.OffsetFrontier >= p.HighWatermark {
 		x.damage(offset, 0, 8, "settled-above-log",
 			fmt.Sprintf("offsets up to %d are settled, but the log's end offset is %d",
 				r.OffsetFrontier, p.HighWatermark),
