@@ -58,10 +58,16 @@ succeeded, it starts jobs ever more slowly, until one does or --max-slowdown has
     NARAD_JOB_HEADER_TRACE_ID   X-Narad-Header-Trace-Id  the message's header trace-id
     NARAD_JOB_HEADERS                                    all its headers, as a JSON object
     NARAD_JOB_ATTRIBUTE_COLOR   X-Narad-Attribute-Color  the SQS attribute Color, up to 1 KiB
+    NARAD_JOB_EXTRA             X-Narad-Extra            what may not arrive under its name, as JSON
+    NARAD_JOB_OMITTED           X-Narad-Omitted          how many values were too large to send
 
 A value that such a name cannot carry comes in base64 instead, as in NARAD_JOB_KEY_BASE64 or
 X-Narad-Key-Base64. A variable carries any UTF-8 text, and a header only printable ASCII. A request
 has the message's header content-type as its Content-Type, and uses no redirect or proxy.
+
+Extra looks like {"headers":{"trace_id":"7"},"attributes_base64":{"a b":"AA=="}}. It has the names
+that a web server or a shell may drop or confuse, and the values that are too long. Beyond 4,000
+bytes it continues in X-Narad-Extra-2 and so on. Only a key or an attribute is ever omitted.
 
 No job gets the worker's credentials. A command inherits the environment without NARAD_USER and
 Narad's passwords and secrets. To give it a login: -- env NARAD_USER=U NARAD_PASS_FILE=F COMMAND

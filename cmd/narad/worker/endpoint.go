@@ -75,6 +75,10 @@ func NewEndpoint(rawURL string, header http.Header) (*Endpoint, error) {
 // unsentError is the failure of a request that has not reached the application.
 type unsentError struct{ error }
 
+// invalidError is the failure of a request that net/http refuses to send. It says nothing about the
+// application, so other jobs must not wait.
+type invalidError struct{ error }
+
 func (e *Endpoint) handle(ctx context.Context, m *client.Message) result {
 	if e.gone.Load() { // the job was leased before Work knew that; Work will probe
 		return result{outcome: notReady, text: "the application has gone away"}
@@ -95,7 +99,7 @@ func (e *Endpoint) handle(ctx context.Context, m *client.Message) result {
 
 // post sends a job, and judges the response.
 func (e *Endpoint) post(ctx context.Context, m *client.Message) result {
-	resp, err := e.send(ctx, http.MethodPost, headersOf(m), m.Payload)
+	resp, err := e.send(ctx, http.MethodPost, e.headersOf(m), m.Payload)
 	if err == nil {
 		defer resp.Body.Close()
 		if isFromProxy(resp) {
@@ -113,6 +117,9 @@ func (e *Endpoint) post(ctx context.Context, m *client.Message) result {
 	}
 	if ctx.Err() != nil {
 		return result{outcome: interrupted}
+	}
+	if _, invalid := err.(invalidError); invalid {
+		return result{outcome: failed, text: err.Error()}
 	}
 
 	r := result{outcome: crashed, text: describe("no complete response", err.Error())}
@@ -154,8 +161,11 @@ func dialLenient(ctx context.Context, network, address string) (net.Conn, error)
 func (e *Endpoint) send(
 	ctx context.Context, method string, header http.Header, body []byte,
 ) (*http.Response, error) {
-	var connected atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	var dialed, connected atomic.Bool
+	trace := &httptrace.ClientTrace{
+		GetConn: func(string) { dialed.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	}
 	r, err := http.NewRequestWithContext(
 		httptrace.WithClientTrace(ctx, trace), method, e.url, bytes.NewReader(body))
 	if err != nil {
@@ -169,7 +179,10 @@ func (e *Endpoint) send(
 	if withURL, ok := errors.AsType[*url.Error](err); ok {
 		err = withURL.Err // the URL may hold a token, and a job's error is there for others to read
 	}
-	if err != nil && !connected.Load() {
+	switch {
+	case err != nil && !dialed.Load() && ctx.Err() == nil:
+		err = invalidError{err}
+	case err != nil && !connected.Load():
 		err = unsentError{err}
 	}
 	return resp, err

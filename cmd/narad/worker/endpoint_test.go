@@ -71,6 +71,12 @@ func TestEndpointGetsTheFacts(t *testing.T) {
 	}, r.Header)
 }
 
+func TestRequestThatCannotBeSentFailsOnlyItsJob(t *testing.T) {
+	e := serving(t, func(http.ResponseWriter, *http.Request) {})
+	require.Equal(t, failed, e.handle(t.Context(), &client.Message{Topic: "\x00"}).outcome)
+	require.Equal(t, done, e.handle(t.Context(), &client.Message{}).outcome)
+}
+
 func TestRequestEndsWithTheJob(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	e := serving(t, func(_ http.ResponseWriter, r *http.Request) {
@@ -183,7 +189,7 @@ func TestNoJobIsSentDuringAnOutageBehindAProxy(t *testing.T) {
 }
 
 func TestValuesBeyondASCIIAreEncoded(t *testing.T) {
-	header := headersOf(&client.Message{
+	header := new(Endpoint).headersOf(&client.Message{
 		Key: []byte("ü"), ID: "ü", Headers: map[string]string{"a": "ü", "b": "u ~"},
 		Attributes: []client.Attribute{{Name: "C", Value: []byte("ü")}},
 	})
@@ -199,6 +205,6 @@ func TestMessageNamesItsContentType(t *testing.T) {
 		"text/csv; charset=utf-8": "text/csv; charset=utf-8", "": "application/json", "tëxt": "application/json",
 	} {
 		m := &client.Message{Payload: []byte("1"), Headers: map[string]string{"content-type": named}}
-		require.Equal(t, want, headersOf(m).Get("Content-Type"))
+		require.Equal(t, want, new(Endpoint).headersOf(m).Get("Content-Type"))
 	}
 }

@@ -1,100 +1,214 @@
 package worker
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
+	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf16"
 	"unicode/utf8"
 
 	"narad/client"
 )
 
-// Every name has one of these prefixes, so a producer's header can set nothing else but the type of
-// its own payload.
-const (
-	envPrefix    = "NARAD_JOB_"
-	headerPrefix = "X-Narad-"
-)
-
-const userAgent = "narad-work"
-
-// maxAttribute is the size in bytes of the largest SQS attribute that a handler gets. They may be
-// as large as a payload, which neither an environment nor a web server would take.
+// maxAttribute is the size in bytes of the largest SQS attribute that has a field of its own. They
+// may be as large as a payload, which neither an environment nor a web server would take.
 const maxAttribute = 1024
 
-// fact is something that a handler is told about a message.
-type fact struct{ name, value string }
+// field is a request header or an environment variable, without the prefix of its name.
+type field struct{ name, value string }
 
-// factsOf returns the facts about m. A value for which fits is false is encoded.
-func factsOf(m *client.Message, fits func(string) bool) []fact {
-	facts := []fact{
+// carrier takes fields to a handler.
+//
+// A producer chooses names and sizes that no carrier takes in full. Whatever may not arrive in a
+// field of its own therefore goes into the field Extra, as JSON. If there is no room even for that,
+// the field Omitted counts what is missing. There is always room for a message's headers.
+type carrier interface {
+	// keeps reports whether a value arrives unchanged. Any other is sent in base64.
+	keeps(value string) bool
+	// allows reports whether f can be sent at all.
+	allows(f field) bool
+	// delivers reports whether every handler gets a field with this name.
+	delivers(name string) bool
+	// fold returns the same text for all names that a handler may be unable to tell apart.
+	fold(name string) string
+	// split returns the fields that carry a long text.
+	split(f field) []field
+	// hasRoom reports whether the fields can be sent together.
+	hasRoom(fields []field) bool
+	// ampleBytes is a total size of fields that troubles no handler.
+	ampleBytes() int
+}
+
+// The kinds of fact, which are also the keys of Extra.
+const (
+	kindKey       = "key"
+	kindHeader    = "headers"
+	kindAttribute = "attributes"
+)
+
+// fact is a message's key, or one of its headers or attributes.
+type fact struct {
+	kind, name, value string
+	own               field // the field of its own
+	hasOwn, isExtra   bool  // how it is sent; neither if it is omitted
+}
+
+func (f *fact) isLargeAttribute() bool { return f.kind == kindAttribute && len(f.value) > maxAttribute }
+
+// fieldsOf returns the fields that describe m.
+func fieldsOf(m *client.Message, c carrier) []field {
+	fixed := []field{
 		{"Topic", m.Topic},
 		{"Partition", strconv.Itoa(m.Partition)},
 		{"Offset", strconv.FormatInt(m.Offset, 10)},
-		{"Key", string(m.Key)},
-		{"Id", m.ID},
+		encode(field{"Id", m.ID}, c),
 		{"Delivery-Count", strconv.Itoa(m.DeliveryCount)},
 	}
+	facts := factsOf(m, c)
+	for {
+		fields := slices.Concat(fixed, render(facts, c))
+		f := largest(facts, func(f *fact) bool { return f.isLargeAttribute() && f.isExtra })
+		if f == nil || sizeOf(fields) <= c.ampleBytes() {
+			// A header in Extra is never omitted.
+			f = largest(facts, func(f *fact) bool { return f.hasOwn || f.isExtra && f.kind != kindHeader })
+			if f == nil || c.hasRoom(fields) {
+				return fields
+			}
+		}
+		f.hasOwn, f.isExtra = false, f.kind == kindHeader
+	}
+}
+
+// factsOf returns the facts of m, and decides how each is sent if there is room.
+func factsOf(m *client.Message, c carrier) (facts []*fact) {
+	add := func(kind, prefix, name, value string) {
+		f := &fact{kind: kind, name: name, value: value}
+		if !f.isLargeAttribute() {
+			f.own = encode(field{prefix + name, value}, c)
+		}
+		facts = append(facts, f)
+	}
+	add(kindKey, "Key", "", string(m.Key))
 	for _, name := range slices.Sorted(maps.Keys(m.Headers)) {
-		facts = append(facts, fact{"Header-" + name, m.Headers[name]})
+		add(kindHeader, "Header-", name, m.Headers[name])
 	}
 	for _, a := range m.Attributes {
-		if len(a.Value) <= maxAttribute {
-			facts = append(facts, fact{"Attribute-" + a.Name, string(a.Value)})
-		}
+		add(kindAttribute, "Attribute-", a.Name, string(a.Value))
 	}
-	for i, f := range facts {
-		if !utf8.ValidString(f.value) || !fits(f.value) {
-			facts[i] = fact{f.name + "-Base64", base64.StdEncoding.EncodeToString([]byte(f.value))}
+
+	// Of the facts that would share a field, the first has it. A dash sorts before a dot and an
+	// underscore, so that is the header whose name is spelled as in HTTP.
+	owners := map[string]*fact{}
+	for _, f := range facts {
+		name := c.fold(f.own.name)
+		f.hasOwn = !f.isLargeAttribute() && c.allows(f.own) && owners[name] == nil
+		f.isExtra = !f.hasOwn && len(f.value) <= maxFactBytes || f.hasOwn && !c.delivers(f.own.name)
+		if f.hasOwn {
+			owners[name] = f
+		} else if owner := owners[name]; owner != nil {
+			owner.isExtra = true // so that the handler can tell which is which
 		}
 	}
 	return facts
 }
 
-// Names consist of [A-Za-z0-9._-], and a shell can read no variable with a dot or a dash.
-var toUnderscores = strings.NewReplacer("-", "_", ".", "_")
+// maxFactBytes saves encoding an attribute for which no carrier has room.
+const maxFactBytes = 64 << 10
 
-// environmentOf returns the variables that describe m.
-func environmentOf(m *client.Message) (env []string) {
-	fits := func(value string) bool { return !strings.Contains(value, "\x00") }
-	for _, f := range factsOf(m, fits) {
-		env = append(env, envPrefix+strings.ToUpper(toUnderscores.Replace(f.name))+"="+f.value)
+// encode returns f, in base64 if c would change its value.
+func encode(f field, c carrier) field {
+	if utf8.ValidString(f.value) && c.keeps(f.value) {
+		return f
 	}
-	// Two headers can share a variable, so the exact names are there too.
-	all := []byte("{}")
-	if len(m.Headers) > 0 {
-		all, _ = json.Marshal(m.Headers) // strings always marshal
-	}
-	return append(env, envPrefix+"HEADERS="+string(all))
+	return field{f.name + "-Base64", base64.StdEncoding.EncodeToString([]byte(f.value))}
 }
 
-// fitsHeader reports whether every web server passes value on unchanged. That rules out all but
-// ASCII: Python and Node read a header as Latin-1, where Go and PHP read it as UTF-8.
-func fitsHeader(value string) bool {
-	isUnprintable := func(r rune) bool { return r < ' ' || r > '~' }
-	return !strings.ContainsFunc(value, isUnprintable) && strings.Trim(value, " ") == value
+// largest returns the largest of the facts that match, or nil.
+func largest(facts []*fact, matches func(*fact) bool) *fact {
+	facts = slices.DeleteFunc(slices.Clone(facts), func(f *fact) bool { return !matches(f) })
+	if len(facts) == 0 {
+		return nil
+	}
+	return slices.MaxFunc(facts, func(a, b *fact) int {
+		return cmp.Compare(len(a.name)+len(a.value), len(b.name)+len(b.value))
+	})
 }
 
-// headersOf returns the request headers that describe m.
-func headersOf(m *client.Message) http.Header {
-	header := http.Header{"Content-Type": {contentTypeOf(m)}, "User-Agent": {userAgent}}
-	for _, f := range factsOf(m, fitsHeader) {
-		header.Set(headerPrefix+f.name, f.value)
+func sizeOf(fields []field) (bytes int) {
+	for _, f := range fields {
+		bytes += len(f.name) + len(f.value)
 	}
-	return header
+	return bytes
 }
 
-// contentTypeOf returns the type that m's producer has named, or else a guess.
-func contentTypeOf(m *client.Message) string {
-	switch named := strings.TrimSpace(m.Headers["content-type"]); {
-	case named != "" && fitsHeader(named):
-		return named
-	case json.Valid(m.Payload):
-		return "application/json"
+// render returns the fields for the facts, as they are to be sent.
+func render(facts []*fact, c carrier) (fields []field) {
+	var extra []*fact
+	omitted := 0
+	for _, f := range facts {
+		if f.hasOwn {
+			fields = append(fields, f.own)
+		}
+		if f.isExtra {
+			extra = append(extra, f)
+		}
+		if !f.hasOwn && !f.isExtra {
+			omitted++
+		}
 	}
-	return "application/octet-stream"
+	if len(extra) > 0 {
+		fields = append(fields, c.split(field{"Extra", marshalExtra(extra)})...)
+	}
+	if omitted > 0 {
+		fields = append(fields, field{"Omitted", strconv.Itoa(omitted)})
+	}
+	return fields
+}
+
+// marshalExtra returns the facts as a JSON object in printable ASCII. A value that would need
+// escapes is in base64, which bounds its growth.
+func marshalExtra(facts []*fact) string {
+	object := map[string]any{}
+	for _, f := range facts {
+		key, value := f.kind, f.value
+		if strings.ContainsFunc(value, isUnprintable) || strings.ContainsAny(value, `"\`) {
+			key, value = key+"_base64", base64.StdEncoding.EncodeToString([]byte(value))
+		}
+		if f.kind == kindKey {
+			object[key] = value
+			continue
+		}
+		if object[key] == nil {
+			object[key] = map[string]string{}
+		}
+		object[key].(map[string]string)[f.name] = value
+	}
+
+	var text, ascii strings.Builder
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(object) // strings always marshal
+	for _, unit := range utf16.Encode([]rune(strings.TrimSpace(text.String()))) {
+		if isUnprintable(rune(unit)) {
+			fmt.Fprintf(&ascii, `\u%04x`, unit)
+		} else {
+			ascii.WriteByte(byte(unit))
+		}
+	}
+	return ascii.String()
+}
+
+func isUnprintable(r rune) bool { return r < ' ' || r > '~' }
+
+// isPlain reports whether a name has only ASCII letters, digits and the given punctuation.
+func isPlain(name, punctuation string) bool {
+	return !strings.ContainsFunc(name, func(r rune) bool {
+		isAlphanumeric := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
+		return !isAlphanumeric && !strings.ContainsRune(punctuation, r)
+	})
 }
