@@ -1,5 +1,12 @@
 # Prometheus alerting rules. A page needs attention now, and a ticket soon. A runbook is a path in
 # Narad's repository. After a change, run "make reference" to update docs/reference/alerts.md.
+#
+# A rule that fires for 15 minutes after a counter has risen needs three parts, because increase()
+# sees only what happens between two scrapes, and a node may count a loss while it starts:
+#
+#   1. The counter has increased.
+#   2. It is not what it was before those minutes: its series is new, or was away.
+#   3. It is above zero in a process that has just started, even if the last one had the same count.
 groups:
   - name: narad
     rules:
@@ -38,7 +45,13 @@ groups:
             Run `narad inspect --verify` for the remedy. The log names the files that are corrupt,
             missing or unreadable. Other partitions are unaffected.
       - alert: Accepted messages are lost
-        expr: 'increase(narad_errors_total{component="ingress",kind="damaged"}[15m]) > 0'
+        expr: >-
+          increase(narad_errors_total{component="ingress",kind="damaged"}[15m]) > 0
+          or narad_errors_total{component="ingress",kind="damaged"} > 0
+          unless narad_errors_total{component="ingress",kind="damaged"}
+          == last_over_time(narad_errors_total{component="ingress",kind="damaged"}[1h] offset 15m)
+          or narad_errors_total{component="ingress",kind="damaged"} > 0
+          and on (job, instance) time() - process_start_time_seconds < 900
         for: 0s
         labels: {severity: page}
         annotations:
@@ -165,7 +178,13 @@ groups:
             upgrade: this version does not understand an entry. Topics and users cannot be changed,
             but messages keep flowing.
       - alert: A message was lost to corruption
-        expr: 'increase(narad_consumer_corrupt_skipped_total[15m]) > 0'
+        expr: >-
+          increase(narad_consumer_corrupt_skipped_total[15m]) > 0
+          or narad_consumer_corrupt_skipped_total > 0
+          unless narad_consumer_corrupt_skipped_total
+          == last_over_time(narad_consumer_corrupt_skipped_total[1h] offset 15m)
+          or narad_consumer_corrupt_skipped_total > 0
+          and on (job, instance) time() - process_start_time_seconds < 900
         for: 0s
         labels: {severity: page}
         annotations:
@@ -262,7 +281,13 @@ groups:
             Increase retention (`narad topic edit --retention`), then fix the consumers. Retention
             has overtaken them, and the removed messages are gone.
       - alert: Consumers have skipped removed messages
-        expr: 'sum by (topic) (increase(narad_consumer_retention_skipped_messages_total[15m])) > 0'
+        expr: >-
+          sum by (topic) (increase(narad_consumer_retention_skipped_messages_total[15m]) > 0
+          or narad_consumer_retention_skipped_messages_total > 0
+          unless narad_consumer_retention_skipped_messages_total
+          == last_over_time(narad_consumer_retention_skipped_messages_total[1h] offset 15m)
+          or narad_consumer_retention_skipped_messages_total > 0
+          and on (job, instance) time() - process_start_time_seconds < 900)
         for: 0s
         labels: {severity: ticket}
         annotations:
@@ -272,7 +297,12 @@ groups:
             continued after the gap. Ignore this for the first consumers of a topic that is older
             than its retention.
       - alert: Dead letters are arriving
-        expr: 'sum by (topic, reason) (increase(narad_dead_letters_total[15m])) > 0'
+        expr: >-
+          sum by (topic, reason) (increase(narad_dead_letters_total[15m]) > 0
+          or narad_dead_letters_total > 0 unless narad_dead_letters_total
+          == last_over_time(narad_dead_letters_total[1h] offset 15m)
+          or narad_dead_letters_total > 0
+          and on (job, instance) time() - process_start_time_seconds < 900)
         for: 0s
         labels: {severity: ticket}
         annotations:
@@ -317,7 +347,12 @@ groups:
             messages wait in a spill log, and other partitions are unaffected.
           runbook: docs/operations/troubleshooting.md#a-partition-takes-no-messages
       - alert: A message matches no topic
-        expr: 'increase(narad_dispatch_held_records_total[15m]) > 0'
+        expr: >-
+          increase(narad_dispatch_held_records_total[15m]) > 0
+          or narad_dispatch_held_records_total > 0 unless narad_dispatch_held_records_total
+          == last_over_time(narad_dispatch_held_records_total[1h] offset 15m)
+          or narad_dispatch_held_records_total > 0
+          and on (job, instance) time() - process_start_time_seconds < 900
         for: 0s
         labels: {severity: ticket}
         annotations:
@@ -334,7 +369,13 @@ groups:
             longer `storage.consumer_offset_commit_interval_ms`. A power loss would undo that many
             seconds of acks.
       - alert: Consumer state is not being written
-        expr: 'increase(narad_committer_stranded_partitions_total[15m]) > 0'
+        expr: >-
+          increase(narad_committer_stranded_partitions_total[15m]) > 0
+          or narad_committer_stranded_partitions_total > 0
+          unless narad_committer_stranded_partitions_total
+          == last_over_time(narad_committer_stranded_partitions_total[1h] offset 15m)
+          or narad_committer_stranded_partitions_total > 0
+          and on (job, instance) time() - process_start_time_seconds < 900
         for: 0s
         labels: {severity: page}
         annotations:
@@ -376,7 +417,12 @@ groups:
           summary: >-
             The log gives the cause of each 500. This alert ignores 503s, which clients retry.
       - alert: A child has lost messages
-        expr: 'increase(narad_fanout_child_dropped_messages[15m]) > 0'
+        expr: >-
+          increase(narad_fanout_child_dropped_messages[15m]) > 0
+          or narad_fanout_child_dropped_messages > 0 unless narad_fanout_child_dropped_messages
+          == last_over_time(narad_fanout_child_dropped_messages[1h] offset 15m)
+          or narad_fanout_child_dropped_messages > 0
+          and on (job, instance) time() - process_start_time_seconds < 900
         for: 0s
         labels: {severity: page}
         annotations:
@@ -398,7 +444,12 @@ groups:
           summary: >-
             Resume the child, or bring back the owners of its partitions.
       - alert: Log lines are being dropped
-        expr: 'increase(narad_log_lines_dropped_total[15m]) > 0'
+        expr: >-
+          increase(narad_log_lines_dropped_total[15m]) > 0
+          or narad_log_lines_dropped_total > 0 unless narad_log_lines_dropped_total
+          == last_over_time(narad_log_lines_dropped_total[1h] offset 15m)
+          or narad_log_lines_dropped_total > 0
+          and on (job, instance) time() - process_start_time_seconds < 900
         for: 0s
         labels: {severity: ticket}
         annotations:

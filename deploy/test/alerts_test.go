@@ -4,6 +4,8 @@ package test
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -115,9 +117,9 @@ var alertCases = map[string]struct {
 	}},
 	"Consumers have skipped removed messages": {5, series{`narad_consumer_retention_skipped_messages_total{topic="t",partition="0"}`: raised}},
 	"Dead letters are arriving":               {5, series{`narad_dead_letters_total{topic="t",reason="rejected"}`: raised}},
-	"Dying messages are stuck": {10, series{
-		`narad_dying_messages{instance="a",topic="t",partition="0"}`:         "_x5 1x20",
-		`narad_dead_letters_total{instance="a",topic="t",reason="rejected"}`: "3x20",
+	"Dying messages are stuck": {30, series{
+		`narad_dying_messages{instance="a",topic="t",partition="0"}`:         "_x25 1x20",
+		`narad_dead_letters_total{instance="a",topic="t",reason="rejected"}`: "3x40",
 	}},
 	"A ledger cannot be written": {6, series{`narad_ledger_failing{topic="t",partition="0"}`: raised}},
 	"The WAL backlog is growing": {10, series{`narad_ingress_dispatch_backlog_records`: "0+12000x20"}},
@@ -147,40 +149,123 @@ var alertCases = map[string]struct {
 	"Log lines are being dropped": {5, series{`narad_log_lines_dropped_total`: raised}},
 }
 
-// Each alert fires once for its fault, not a minute early, and alone.
-func TestAlertRules(t *testing.T) {
-	needs(t, "promtool")
-	type doc = map[string]any
-	text := shipped(t, "alerts.yml")
-	var rules struct {
-		Groups []struct{ Rules []struct{ Alert string } }
-	}
-	require.NoError(t, yaml.Unmarshal([]byte(text), &rules))
+type doc = map[string]any
+
+type alertRule struct{ Alert, Expr string }
+
+func alertRules(t *testing.T) []alertRule {
+	var rules struct{ Groups []struct{ Rules []alertRule } }
+	require.NoError(t, yaml.Unmarshal([]byte(shipped(t, "alerts.yml")), &rules))
 	require.Len(t, rules.Groups, 1)
+	return rules.Groups[0].Rules
+}
 
-	var tests []doc
-	for _, rule := range rules.Groups[0].Rules {
-		c, ok := alertCases[rule.Alert]
-		require.True(t, ok, "add a case for the alert %q", rule.Alert)
-		var input []doc
-		for name, values := range c.input {
-			input = append(input, doc{"series": name, "values": values})
-		}
-		const firing = `count by (alertname) (ALERTS{alertstate="firing"})`
-		tests = append(tests, doc{"name": rule.Alert, "interval": "1m", "input_series": input, "promql_expr_test": []doc{
-			{"expr": firing, "eval_time": fmt.Sprint(c.minute-1, "m")},
-			{"expr": firing, "eval_time": fmt.Sprint(c.minute, "m"), "exp_samples": []doc{
-				{"labels": fmt.Sprintf("{alertname=%q}", rule.Alert), "value": 1},
-			}},
-		}})
+// alertTest returns a test for promtool. At each minute of firing, each of the alerts must fire
+// once, or else not at all. No other may fire.
+func alertTest(name string, input series, firing map[int]bool, alerts ...string) doc {
+	var samples, fired, checks []doc
+	for _, alert := range alerts {
+		fired = append(fired, doc{"labels": fmt.Sprintf("{alertname=%q}", alert), "value": 1})
 	}
-	require.Len(t, alertCases, len(tests), "a case names no alert")
+	for name, values := range input {
+		samples = append(samples, doc{"series": name, "values": values})
+	}
+	for minute, fires := range firing {
+		check := doc{"expr": `count by (alertname) (ALERTS{alertstate="firing"})`, "eval_time": fmt.Sprint(minute, "m")}
+		if fires {
+			check["exp_samples"] = fired
+		}
+		checks = append(checks, check)
+	}
+	return doc{"name": name, "interval": "1m", "input_series": samples, "promql_expr_test": checks}
+}
 
+func runAlertTests(t *testing.T, tests []doc) {
 	file, err := yaml.Marshal(doc{"rule_files": []string{"alerts.yml"}, "evaluation_interval": "1m", "tests": tests})
 	require.NoError(t, err)
 	dir := t.TempDir()
-	write(t, dir+"/alerts.yml", text)
+	write(t, dir+"/alerts.yml", shipped(t, "alerts.yml"))
 	write(t, dir+"/cases.yml", string(file))
 	_, err = run(dir, nil, "promtool", "test", "rules", "cases.yml")
 	require.NoError(t, err)
+}
+
+// Each alert fires once for its fault, not a minute early, and alone.
+func TestAlertRules(t *testing.T) {
+	needs(t, "promtool")
+	var tests []doc
+	for _, rule := range alertRules(t) {
+		c, ok := alertCases[rule.Alert]
+		require.True(t, ok, "add a case for the alert %q", rule.Alert)
+		firing := map[int]bool{c.minute - 1: false, c.minute: true}
+		tests = append(tests, alertTest(rule.Alert, c.input, firing, rule.Alert))
+	}
+	require.Len(t, alertCases, len(tests), "a case names no alert")
+	runAlertTests(t, tests)
+}
+
+// counterHistories are ways in which a counter's first sample can be above zero. Each gives the
+// counter and the start of its process, by instance.
+var counterHistories = map[string]struct {
+	counts, starts series
+	firing         map[int]bool
+}{
+	"the first scrape ever": {
+		series{"a": "_x5 1x30"}, series{"a": "_x5 290x30"}, map[int]bool{4: false, 5: true, 19: true, 21: false},
+	},
+	"a new series in an old process": {
+		series{"a": "_x5 1x30"}, series{"a": "-9000x35"}, map[int]bool{4: false, 5: true, 19: true, 21: false},
+	},
+	"back after 20 minutes": {
+		series{"a": "0x4 stale _x19 1x30"}, series{"a": "-9000x4 stale _x19 1490x30"},
+		map[int]bool{24: false, 25: true, 39: true, 41: false},
+	},
+	"counted during 20 minutes without a scrape": {
+		series{"a": "1x19 stale _x19 2x20"}, series{"a": "-9000x19 stale _x19 -9000x20"},
+		map[int]bool{39: false, 40: true, 56: false},
+	},
+	"another address after the restart": {
+		series{"a": "0x4 stale", "b": "_x5 1x30"}, series{"a": "-9000x4 stale", "b": "_x5 290x30"},
+		map[int]bool{4: false, 5: true, 21: false},
+	},
+	"the same count after a restart": {
+		series{"a": "1x40"}, series{"a": "-9000x19 1190x20"}, map[int]bool{19: false, 20: true, 36: false},
+	},
+	"an old count and a failed scrape": {
+		series{"a": "1x19 stale 1x20"}, series{"a": "-9000x19 stale -9000x20"},
+		map[int]bool{21: false, 35: false, 36: false},
+	},
+	"a restart without a loss": {
+		series{"a": "1x19 0x20"}, series{"a": "-9000x19 1190x20"}, map[int]bool{20: false, 30: false},
+	},
+}
+
+// sustained are the alerts on counters that are about a rate, for which a first sample says nothing.
+var sustained = []string{"A topic is near its size limit", "Dying messages are stuck", "High HTTP error rate"}
+
+// An alert on a counter fires even if Prometheus has never seen that counter rise.
+func TestAlertsOnCountersThatBeginAboveZero(t *testing.T) {
+	needs(t, "promtool")
+	counter := regexp.MustCompile(`(?:increase|rate)\((\w+)(?:\{(.*?)\})?\[`)
+	var alerts, counters []string
+	for _, rule := range alertRules(t) {
+		if m := counter.FindStringSubmatch(rule.Expr); m != nil && !slices.Contains(sustained, rule.Alert) {
+			alerts = append(alerts, rule.Alert)
+			counters = append(counters, m[1]+`{job="narad",instance=%q,`+m[2]+"}")
+		}
+	}
+	require.Contains(t, alerts, "Accepted messages are lost")
+
+	var tests []doc
+	for name, h := range counterHistories {
+		input := series{}
+		for instance, values := range h.counts {
+			input[fmt.Sprintf(`process_start_time_seconds{job="narad",instance=%q}`, instance)] = h.starts[instance]
+			for _, c := range counters {
+				input[fmt.Sprintf(c, instance)] = values
+			}
+		}
+		tests = append(tests, alertTest(name, input, h.firing, alerts...))
+	}
+	runAlertTests(t, tests)
 }
