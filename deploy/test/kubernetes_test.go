@@ -179,19 +179,30 @@ func backUpAndRestore(k *kube) {
 	k.awaitBacklog(70)
 }
 
+// podRevision identifies the pod template. If it changes, every pod is about to be replaced.
+func (k *kube) podRevision() string {
+	const get = "kubectl get statefulset narad -o jsonpath='{.status.updateRevision}'"
+	k.until(get + " | grep -q narad")
+	return k.sh(get)
+}
+
 // The claims stay as they are, because a cluster need not be able to expand them.
 func growVolumes(k *kube) {
 	const pods = "kubectl get pods -l app.kubernetes.io/name=narad -o jsonpath='{.items[*].metadata.uid}'"
-	before := k.sh(pods)
-	k.follow("Grow the volumes", "kubectl patch", ": kubectl patch", "storage.size=100Gi", "storage.size=2Gi")
+	k.sh("kubectl rollout restart statefulset/narad && kubectl rollout status statefulset/narad --timeout 5m")
+	before, revision := k.sh(pods), k.podRevision()
+	k.follow("Grow the volumes", "kubectl patch pvc", ": kubectl patch pvc", "100Gi", "2Gi")
 	require.Equal(k, before, k.sh(pods))
+	require.Equal(k, revision, k.podRevision())
 }
 
 func resetPassword(k *kube) {
 	k.sh("echo forgotten-password | kubectl exec -i narad-0 -- narad user passwd admin --new-password-stdin")
 	k.until("! kubectl exec narad-0 -- narad topic ls")
 	k.refused(upgrade+"--set config.log.levle=debug", "log.levle") // its values must not be used
+	revision := k.podRevision()
 	k.follow("Reset the admin's password")
+	require.Equal(k, revision, k.podRevision())
 	k.awaitHealthy()
 }
 
