@@ -15,7 +15,6 @@ provider "aws" {
 resource "aws_sqs_queue" "dead" {
   name                      = "tofu-dead"
   message_retention_seconds = 1209600
-  sqs_managed_sse_enabled   = true
 }
 
 resource "aws_sqs_queue" "jobs" {
