@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/cmd/internal/login"
 )
 
 const (
@@ -58,7 +57,7 @@ func isWithheld(variable string) bool {
 	}
 	words := strings.Split(name, "_")
 	isSecret := func(word string) bool { return word == "PASS" || word == "PASSWORD" || word == "SECRET" }
-	return name == login.EnvUser || words[0] == "NARAD" && slices.ContainsFunc(words, isSecret)
+	return name == "NARAD_USER" || words[0] == "NARAD" && slices.ContainsFunc(words, isSecret)
 }
 
 func (c *Command) probe(context.Context) error { return checkCommand(c.args) }
