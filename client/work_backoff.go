@@ -29,7 +29,10 @@ type backoffs struct {
 	// failures counts those of a plain topic's jobs, which the server does not. work.mu guards it.
 	failures map[position]int
 
-	mu          sync.Mutex // guards the rest, and is held while the topic is described
+	// turn guards the rest. It is a channel rather than a mutex, because it is held while the topic
+	// is described.
+	turn        chan struct{}
+	makeTurn    sync.Once
 	topicHasOne bool
 	expiry      time.Time
 }
@@ -65,8 +68,9 @@ func (j *job) countFailure() int {
 // respond, it returns the last answer.
 func (w *work) hasBackoff(t *workTopic) bool {
 	b := &t.backoffs
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	b.makeTurn.Do(func() { b.turn = make(chan struct{}, 1) })
+	b.turn <- struct{}{}
+	defer func() { <-b.turn }()
 	if began := time.Now(); began.After(b.expiry) {
 		ctx, cancel := context.WithTimeout(w.settling.ctx, backoffQueryTimeout)
 		defer cancel()
