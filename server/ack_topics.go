@@ -1,7 +1,6 @@
 package server
 
 import (
-	"errors"
 	"net/http"
 
 	"narad/inflight"
@@ -45,7 +44,7 @@ func (s *Server) ackTopics(x *exchange) error {
 
 func parseTopicLeases(body []byte) (leases []broker.TopicLease, _ error) {
 	p := &batchParser{b: body}
-	err := p.object(func(name []byte) error {
+	err := p.body(func(name []byte) error {
 		if string(name) != "acks" {
 			return unknownField(name)
 		}
@@ -56,11 +55,8 @@ func parseTopicLeases(body []byte) (leases []broker.TopicLease, _ error) {
 			return err
 		})
 	})
-	if errors.Is(err, errBatchSyntax) {
-		return nil, errAckTopicsSyntax
-	}
 	if err != nil {
-		return nil, err
+		return nil, p.locate(err, errAckTopicsSyntax)
 	}
 	return leases, p.end()
 }

@@ -15,6 +15,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/frames"
+	"narad/internal/textfile"
 	"narad/server/broker"
 	"narad/server/internal/httpfront"
 )
@@ -111,7 +112,7 @@ type batchParser struct {
 }
 
 func (p *batchParser) parse() error {
-	err := p.object(func(name []byte) error {
+	err := p.body(func(name []byte) error {
 		if !bytes.EqualFold(name, []byte("messages")) {
 			return unknownField(name)
 		}
@@ -123,9 +124,18 @@ func (p *batchParser) parse() error {
 		return p.array(engine.MaxProduceBatch, p.message)
 	})
 	if err != nil {
-		return err
+		return p.locate(err, errBatchSyntax)
 	}
 	return p.end()
+}
+
+// locate replaces errBatchSyntax with form, which describes the body, and adds how far the parser
+// has come. That is in bytes, since decoding in place may have changed the lines before it.
+func (p *batchParser) locate(err, form error) error {
+	if !errors.Is(err, errBatchSyntax) {
+		return err
+	}
+	return badf("%v; see the value at byte %d", form, p.i+1)
 }
 
 // end rejects trailing data.
@@ -159,6 +169,12 @@ func (p *batchParser) take(literal string) bool {
 	p.i += len(literal)
 	p.space()
 	return true
+}
+
+// body is like object, for a whole request body, which may be a file with a byte order mark.
+func (p *batchParser) body(field func(name []byte) error) error {
+	p.i = len(p.b) - len(textfile.TrimBOM(p.b))
+	return p.object(field)
 }
 
 // object reads an object, calling field for each name. field must consume the value.

@@ -89,18 +89,15 @@ var errTopicsSyntax = badRequest(`request body must be JSON of the form {"topics
 
 func (c *topicsCall) parseBody(body []byte) error {
 	p := &batchParser{b: body}
-	err := p.object(func(name []byte) error {
+	err := p.body(func(name []byte) error {
 		if string(name) != "topics" {
 			return unknownField(name)
 		}
 		c.request.Sources = nil // the last duplicate of a field wins
 		return p.array(broker.MaxReceiveTopics, func() error { return c.parseSource(p) })
 	})
-	if errors.Is(err, errBatchSyntax) {
-		return errTopicsSyntax
-	}
 	if err != nil {
-		return err
+		return p.locate(err, errTopicsSyntax)
 	}
 	seen := make(map[string]bool, len(c.request.Sources))
 	for _, s := range c.request.Sources {

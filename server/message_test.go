@@ -67,9 +67,10 @@ func TestDeepPayload(t *testing.T) {
 // The error for a malformed body uses the request's field names, not Go type names.
 func TestDecodeProblem(t *testing.T) {
 	for body, want := range map[string]string{
-		"": "body is empty", `{"name":`: "unexpected end of JSON input", "[]": "expected a JSON object, got array",
+		"": "body is empty", `{"name":`: "line 1, column 8: invalid JSON: unexpected end of JSON input", "[]": "expected a JSON object, got array",
 		`{"name":5}`: "name: unexpected number", `{"partitions":3.5}`: "partitions: unexpected number 3.5",
-		`{"x":1}`: `unknown field "x"`, `{"partitions":99999999999999999999}`: "partitions: unexpected number 99999999999999999999",
+		"{\n\"name\":\"\xe9\"}": "line 2, column 9: the text is not UTF-8; save it as UTF-8",
+		"\ufeff" + `{"x":1}`:    `unknown field "x"`, `{"partitions":99999999999999999999}`: "partitions: unexpected number 99999999999999999999",
 	} {
 		err := decodeStrict([]byte(body), new(createRequest))
 		require.EqualError(t, err, "invalid request body: "+want)
@@ -114,4 +115,12 @@ func decoded(t require.TestingT, text *string, encoding string) string {
 	b, err := base64.StdEncoding.DecodeString(*text)
 	require.NoError(t, err)
 	return string(b)
+}
+
+func TestBatchBodyMayBeASavedFile(t *testing.T) {
+	messages, err := parseBatch([]byte("\ufeff{\"messages\":\r\n[{\"payload\":1}]}\r\n"), nil)
+	require.NoError(t, err)
+	require.Len(t, messages, 1)
+	_, err = parseBatch([]byte(`{"messages":[{"payload":'a'}]}`), nil)
+	require.ErrorContains(t, err, "at byte 25")
 }

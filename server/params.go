@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/server/declare/terms"
 )
 
 // param is one unescaped query parameter.
@@ -176,7 +177,7 @@ func (q params) duration(name string) (time.Duration, error) {
 	if err != nil || !given {
 		return 0, err
 	}
-	d, err := time.ParseDuration(text)
+	d, err := terms.ParseDuration(text)
 	if err != nil || d < 0 {
 		return 0, badf("%s must be a non-negative duration such as 10s", name)
 	}

@@ -65,7 +65,7 @@ func (x *exchange) redriveParams() (r engine.RedriveRequest, err error) {
 // appendBodyParams appends the members of a JSON object to q, except those that are null.
 func appendBodyParams(q params, body []byte) (params, error) {
 	p := batchParser{b: body}
-	err := p.object(func(name []byte) error {
+	err := p.body(func(name []byte) error {
 		v, err := p.value()
 		if err != nil || string(v) == "null" {
 			return err
@@ -77,7 +77,8 @@ func appendBodyParams(q params, body []byte) (params, error) {
 		return nil
 	})
 	if err != nil || p.end() != nil {
-		return nil, badRequest(`request body must be empty or JSON of the form {"to":"…","max":1000}`)
+		return nil, p.locate(errBatchSyntax,
+			badRequest(`request body must be empty or JSON of the form {"to":"…","max":1000}`))
 	}
 	return q, nil
 }

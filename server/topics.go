@@ -12,6 +12,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/textfile"
 	"narad/server/broker"
 	"narad/server/broker/auth"
 )
@@ -100,10 +101,15 @@ func (q *createRequest) hasParent() bool { return q.Parent != nil && *q.Parent !
 
 // decodeStrict decodes a single JSON value, rejecting unknown fields and trailing data.
 func decodeStrict(body []byte, into any) error {
+	// The decoder would replace what is not UTF-8, as in a password, without an error.
+	body, err := textfile.Decode(body)
+	if err != nil {
+		return badf("invalid request body: %v", err)
+	}
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(into); err != nil {
-		return badf("invalid request body: %.500s", decodeProblem(err))
+		return badf("invalid request body: %.500s", decodeProblem(body, err))
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return errTrailingData
@@ -112,13 +118,13 @@ func decodeStrict(body []byte, into any) error {
 }
 
 // decodeProblem describes a decoding error without exposing Go type names.
-func decodeProblem(err error) string {
+func decodeProblem(body []byte, err error) string {
 	var kind *json.UnmarshalTypeError
 	switch {
 	case errors.Is(err, io.EOF):
 		return "body is empty"
-	case errors.Is(err, io.ErrUnexpectedEOF):
-		return "unexpected end of JSON input"
+	case errors.Is(err, io.ErrUnexpectedEOF), errors.As(err, new(*json.SyntaxError)):
+		return textfile.CheckJSON(body).Error()
 	case errors.As(err, &kind) && kind.Field != "":
 		field := strings.TrimPrefix(kind.Field, "settingsRequest.") // the name of an embedded struct
 		return fmt.Sprintf("%s: unexpected %s", field, kind.Value)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/bench/report"
+	"narad/internal/textfile"
 )
 
 // parts lists the benchmarks in the full report, in order.
@@ -170,12 +172,12 @@ func found(file, program string, quick bool) *report.Report {
 }
 
 func readReport(file string) (*report.Report, error) {
-	f, err := os.Open(file)
+	const maxReportBytes = 64 << 20
+	text, err := textfile.ReadFile(file, maxReportBytes)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	return report.Read(f)
+	return report.Read(bytes.NewReader(text))
 }
 
 // isCurrent reports whether file holds complete results from this binary with the same --quick

@@ -30,6 +30,7 @@ import (
 	"narad/bench/report"
 	"narad/bench/volume"
 	"narad/internal/version"
+	"narad/server/declare/flagtext"
 )
 
 func main() {
@@ -101,6 +102,7 @@ func (a *app) root() *cobra.Command {
 	root.AddCommand(a.offerVolume(a.cadenceCommand()), a.trafficCommand(), a.loadCommand(),
 		a.isolationCommand(), a.attackCommand(), a.allCommand(), a.offerVolume(a.compareCommand()),
 		a.volumeCommand(), a.scrubCommand())
+	flagtext.AdaptAll(root)
 	return root
 }
 

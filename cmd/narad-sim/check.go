@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -214,7 +213,7 @@ func (f *checkFlags) recordAndJudge(out io.Writer) int {
 // logIn chooses the servers and the credentials as the narad command does.
 func (f *checkFlags) logIn() error {
 	t := login.Terminal{
-		ReadLine:    readLine,
+		Stdin:       os.Stdin,
 		AskPassword: askPassword,
 		Note: func(format string, args ...any) {
 			fmt.Fprintf(os.Stderr, "narad-sim: "+format+"\n", args...)
@@ -226,14 +225,6 @@ func (f *checkFlags) logIn() error {
 	}
 	f.config.Servers, f.config.Client = l.Nodes(), l.Options(t, client.Options{})
 	return nil
-}
-
-func readLine() (string, error) {
-	lines := bufio.NewScanner(os.Stdin)
-	if !lines.Scan() {
-		return "", errors.New("unexpected end of standard input")
-	}
-	return lines.Text(), nil
 }
 
 func askPassword(prompt string) (string, error) {

@@ -8,6 +8,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/internal/version"
+	"narad/server/declare/flagtext"
+)
+
+// Size limits of the files that commands read whole.
+const (
+	maxScenarioBytes = 1 << 20
+	maxRecordBytes   = 64 << 20 // a plan, a shard's result or a journal
 )
 
 // options are the flags of one command.
@@ -102,6 +109,7 @@ clients' history for lost messages and other violations.`,
 		Example: `  narad-sim torture --kills 20 --report torture.html
   narad-sim torture --nodes 3 --plan rolling`,
 	}), bind(&crashFlags{}, crashCommand()), bind(&mutateFlags{}, mutateCommand()))
+	flagtext.AdaptAll(root)
 	return root
 }
 

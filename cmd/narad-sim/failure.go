@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"narad/internal/textfile"
 	"narad/sim"
 	"narad/sim/campaign"
 	"narad/sim/workload"
@@ -80,9 +81,12 @@ func (f *flags) loadCase() (campaign.Case, error) {
 		o := workload.Options{Seed: f.seed, Profile: f.campaign.Profile}
 		return campaign.NewCase(o, workload.Result{}), nil
 	}
-	b, err := os.ReadFile(f.failure.plan)
+	b, err := textfile.ReadFile(f.failure.plan, maxRecordBytes)
 	if err != nil {
 		return campaign.Case{}, err
+	}
+	if err := textfile.CheckJSON(b); err != nil {
+		return campaign.Case{}, fmt.Errorf("%s, %w", f.failure.plan, err)
 	}
 	c, err := campaign.ReadCase(bytes.NewReader(b))
 	if err == nil {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"narad/internal/textfile"
 	"narad/sim/campaign"
 	"narad/sim/workload"
 )
@@ -28,7 +29,7 @@ func openJournal(path string, c campaign.Campaign) (*journal, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := os.ReadFile(path)
+	text, err := textfile.ReadBytes(path, maxRecordBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		text = []byte(head)
 		err = os.WriteFile(path, text, 0o644)

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"narad/internal/textfile"
 	"narad/sim/campaign"
 	"narad/sim/mutants"
 	"narad/sim/point"
@@ -111,7 +112,7 @@ func (f *runFlags) validate(set *pflag.FlagSet) (err error) {
 }
 
 func (f *runFlags) run() int {
-	text, err := os.ReadFile(f.file)
+	text, err := textfile.ReadFile(f.file, maxScenarioBytes)
 	if err != nil {
 		return cannotRun(err)
 	}

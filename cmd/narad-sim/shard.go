@@ -19,6 +19,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/pflag"
 
+	"narad/internal/textfile"
 	"narad/sim/campaign"
 	"narad/sim/check"
 	"narad/sim/history"
@@ -300,13 +301,15 @@ func readShards(paths []string) (map[int]*shardFile, error) {
 
 // readShard reads and validates one shard's JSON file.
 func readShard(path string) (*shardFile, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.ReadFile(path, maxRecordBytes)
 	if err != nil {
 		return nil, err
 	}
 	s := new(shardFile)
-	err = json.Unmarshal(text, s)
-	if err != nil || !s.Shard.valid() || s.Shard.Of > s.Campaign.Seeds {
+	if err := textfile.UnmarshalJSON(text, s); err != nil {
+		return nil, fmt.Errorf("%s is not the result of narad-sim --shard: %w", path, err)
+	}
+	if !s.Shard.valid() || s.Shard.Of > s.Campaign.Seeds {
 		return nil, fmt.Errorf("%s is not the result of narad-sim --shard", path)
 	}
 	return s, nil

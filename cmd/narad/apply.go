@@ -3,13 +3,14 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io"
+	"io/fs"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"narad/client"
+	"narad/internal/textfile"
 	"narad/server/declare"
 )
 
@@ -79,20 +80,20 @@ func isLimit(d client.AppliedSetting) bool {
 
 func isSizeLimit(d client.AppliedSetting) bool { return d.Name == "max-size" }
 
-// readDeclarations reads a file, or enough of it for the server to report that it is too large.
+// readDeclarations reads the file that --file names.
 func (a *app) readDeclarations(name string) (text []byte, err error) {
 	switch name {
 	case "":
 		return nil, usagef("narad apply needs --file")
 	case "-":
-		text, err = io.ReadAll(io.LimitReader(a.stdin, declare.MaxFileBytes+1))
+		text, err = textfile.Read(a.stdin, textfile.Stdin, declare.MaxFileBytes)
 	default:
-		text, err = readFileUpTo(name, declare.MaxFileBytes+1)
+		text, err = textfile.ReadFile(name, declare.MaxFileBytes)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w", name, cause(err))
+	if errors.As(err, new(*fs.PathError)) {
+		err = fmt.Errorf("cannot read %s: %w", name, cause(err))
 	}
-	return text, nil
+	return text, err
 }
 
 // applyError names the file if it is at fault, and says whether anything has changed.
@@ -105,7 +106,7 @@ func applyError(name string, err error) error {
 		return fmt.Errorf("%w; some topics may have been applied, so run the command again", err)
 	case strings.HasPrefix(e.Text, "line "):
 		if name == "-" {
-			name = "standard input"
+			name = textfile.Stdin
 		}
 		return fmt.Errorf("%s, %s; nothing was changed", name, e.Text)
 	}

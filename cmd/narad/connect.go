@@ -20,7 +20,7 @@ const queryTimeout = 8 * time.Second
 const stdinOrder = " (first line, or second with --password-stdin)"
 
 func (a *app) terminal() login.Terminal {
-	return login.Terminal{ReadLine: a.readLine, AskPassword: a.askPassword, Note: a.note}
+	return login.Terminal{Stdin: a.stdin, AskPassword: a.askPassword, Note: a.note}
 }
 
 // login returns the selected server and its credentials.

@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"narad/server/declare/flagtext"
 )
 
 // synonyms gives a second name to every command called add, ls or rm.
@@ -22,6 +24,8 @@ func (a *app) finish(cmd *cobra.Command) {
 		cmd.Example = "  " + strings.Join(lines, "\n  ")
 	}
 	a.addCompletions(cmd, path)
+	flagtext.Adapt(cmd.Flags())
+	flagtext.Adapt(cmd.PersistentFlags())
 	for _, sub := range cmd.Commands() {
 		a.finish(sub)
 	}

@@ -67,7 +67,7 @@ func TestSynonymsAndDefaults(t *testing.T) {
 	require.Contains(t, narad("", s, "topic", "list").stdout, " 30d ")
 	require.Contains(t, narad("", s, "topic", "info", "orders").stdout, " 1m, 1d\n")
 	require.Equal(t, 0, narad("", s, "topic", "delete", "orders", "-f").status)
-	require.Contains(t, narad("", "topic", "add", "--help").stdout, "0 means forever (default: 7d)")
+	require.Contains(t, narad("", "topic", "add", "--help").stdout, "or forever (default: 7d)")
 	require.NotContains(t, narad("", "topic", "edit", "--help").stdout, "(default")
 }
 

@@ -48,7 +48,7 @@ func (f *filterFlags) add(cmd *cobra.Command) {
 func (f *filterFlags) parse(cmd *cobra.Command) (given bool) {
 	given = slices.ContainsFunc([]string{"state", "key", "id", "source", "error", "partition"}, cmd.Flags().Changed)
 	for _, s := range f.states {
-		f.States = append(f.States, client.State(s))
+		f.States = append(f.States, client.State(strings.TrimSpace(s)))
 	}
 	if cmd.Flags().Changed("partition") {
 		f.Partition = &f.partition

@@ -19,6 +19,7 @@ import (
 
 	"narad/client"
 	"narad/cmd/narad/messagefile"
+	"narad/internal/textfile"
 	"narad/server/declare/terms"
 )
 
@@ -97,12 +98,12 @@ func (m *importer) run(ctx context.Context, topic string) error {
 		return err
 	}
 
-	input, closeInput, err := m.openInput()
+	input, err := m.openInput()
 	if err != nil {
 		return err
 	}
-	defer closeInput()
-	if isSameFile(input, m.rejectedFile) {
+	defer input.close()
+	if isSameFile(input.file, m.rejectedFile) {
 		return usagef("--rejected must be another file than the input")
 	}
 	checked, err := m.check(ctx, input)
@@ -131,7 +132,7 @@ func (m *importer) run(ctx context.Context, topic string) error {
 	ctx, stop := untilInterrupt(ctx)
 	defer stop()
 	// Lines that were appended since the check are left out.
-	return m.produce(ctx, io.NewSectionReader(input, 0, checked.bytes), checked)
+	return m.produce(ctx, io.NewSectionReader(input.file, 0, checked.bytes), checked)
 }
 
 // checkRoom returns an error if a file of that size may not fit below a topic's size limit. A line
@@ -152,47 +153,47 @@ func isSameFile(f *os.File, path string) bool {
 	return err == nil && namedErr == nil && os.SameFile(opened, named)
 }
 
-// openInput returns the input as a file that can be read twice.
-func (m *importer) openInput() (_ *os.File, closeInput func(), _ error) {
-	stream := m.stdin
+// importInput is an input that can be read twice.
+type importInput struct {
+	first io.Reader // for the first pass
+	file  *os.File  // has all that first has returned
+	size  int64     // -1 if it is not known yet
+	close func()
+}
+
+// openInput opens the input. The first pass copies a stream to a temporary file, so that an endless
+// one ends at its first bad line and does not fill the disk.
+func (m *importer) openInput() (*importInput, error) {
+	stream, closeStream := m.stdin, func() {}
 	if m.file != "-" {
 		f, err := os.Open(m.file)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
+		stream, closeStream = f, func() { f.Close() }
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
-			return f, func() { f.Close() }, nil
+			return &importInput{io.LimitReader(f, info.Size()), f, info.Size(), closeStream}, nil
 		}
-		defer f.Close()
-		stream = f
 	}
 	spool, err := newSpoolFile("")
 	if err != nil {
-		return nil, nil, err
+		closeStream()
+		return nil, err
 	}
-	if _, err := io.Copy(spool, stream); err != nil {
+	return &importInput{io.TeeReader(stream, spool), spool.File, -1, func() {
+		closeStream()
 		spool.Close()
-		return nil, nil, fmt.Errorf("nothing was imported: %w", err)
-	}
-	return spool.File, spool.Close, nil
+	}}, nil
 }
 
 // check reads the whole input, so that no line stops the import halfway.
-func (m *importer) check(ctx context.Context, input *os.File) (checked checkedFile, _ error) {
-	info, err := input.Stat()
-	if err != nil {
-		return checked, err
-	}
-	// That is what an export leaves in a pipe if it fails at once.
-	if checked.bytes = info.Size(); checked.bytes == 0 {
-		return checked, errors.New("the input is empty")
-	}
+func (m *importer) check(ctx context.Context, input *importInput) (checked checkedFile, err error) {
 	progress := newProgress(m.stderr)
 	progress.bytes = true
 	defer progress.clear()
 
 	sum := sha256.New()
-	r := m.newReader(io.TeeReader(io.NewSectionReader(input, 0, checked.bytes), sum))
+	r := m.newReader(io.TeeReader(input.first, sum))
 	screen := newLineScreen(m.target)
 	var firstRejected error
 	for {
@@ -200,7 +201,7 @@ func (m *importer) check(ctx context.Context, input *os.File) (checked checkedFi
 		if err == io.EOF {
 			break
 		} else if err != nil {
-			return checked, err
+			return checked, fmt.Errorf("%s: %w", m.inputName(), err)
 		}
 		if err := screen.check(ctx, line); err != nil {
 			if m.rejectedFile == "" {
@@ -211,15 +212,30 @@ func (m *importer) check(ctx context.Context, input *os.File) (checked checkedFi
 			}
 		}
 		checked.messages++
-		progress.set(r.Bytes(), checked.bytes)
+		if input.size > 0 {
+			progress.set(r.Bytes(), input.size)
+		}
 	}
 	progress.clear()
+	if checked.bytes, err = input.file.Seek(0, io.SeekCurrent); err != nil {
+		return checked, err
+	}
+	if checked.bytes == 0 { // what an export leaves in a pipe if it fails at once
+		return checked, errors.New("the input is empty")
+	}
 	m.noteLosses(m.target, screen.losses)
 	if firstRejected != nil {
 		m.note("%d messages are for %s; the first is %v", checked.rejected, m.rejectedFile, firstRejected)
 	}
 	checked.sum = sum.Sum(nil)
 	return checked, nil
+}
+
+func (m *importer) inputName() string {
+	if m.file == "-" {
+		return textfile.Stdin
+	}
+	return m.file
 }
 
 func (m *importer) newReader(in io.Reader) *messagefile.Reader {
@@ -386,7 +402,7 @@ func (m *importer) openPosition(fileSum []byte) *importPosition {
 	if p.file, p.err = openInConfigDir(name); p.err != nil {
 		return p
 	}
-	if text, err := io.ReadAll(p.file); err == nil {
+	if text, err := io.ReadAll(io.LimitReader(p.file, 32)); err == nil {
 		stored, _ := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 63)
 		p.stored = int64(stored)
 	}

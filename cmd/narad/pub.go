@@ -2,8 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"math"
+	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -13,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"narad/client"
+	"narad/server/declare/terms"
 )
 
 // maxPayload is the server's payload limit in bytes.
@@ -29,7 +35,8 @@ func (a *app) pubCommand() *cobra.Command {
 		Use:   "pub TOPIC [MESSAGE]",
 		Short: "Produce a message, once or repeatedly",
 		Long: `Produce a message. Its payload is the argument MESSAGE, the file given with -f, or standard
-input, unchanged. A plain topic takes no --id, --header or --delay.`,
+input, unchanged. As MESSAGE, @FILE names a file, and - means standard input; pipe in a payload that
+is - or begins with @. A plain topic takes no --id, --header or --delay.`,
 		Args: args(1, 2, "a topic and at most one message"),
 		RunE: func(cmd *cobra.Command, words []string) error {
 			switch {
@@ -63,12 +70,12 @@ input, unchanged. A plain topic takes no --id, --header or --delay.`,
 				Delay:     delay,
 			}
 			if len(words) == 2 {
-				m.Payload = []byte(words[1])
+				m.Payload, err = a.payloadArgument(words[1])
 			} else {
 				m.Payload, err = a.readPayload(file)
-				if err != nil {
-					return err
-				}
+			}
+			if err != nil {
+				return err
 			}
 
 			ctx, stop := untilInterrupt(cmd.Context())
@@ -82,13 +89,32 @@ input, unchanged. A plain topic takes no --id, --header or --delay.`,
 	f.IntVar(&partition, "partition", 0, "partition (default: by key, or round-robin)")
 	f.StringVarP(&file, "file", "f", "", "read the payload from this file; - for standard input")
 	f.Int64Var(&count, "count", 1, "how many times to produce the message")
-	f.Float64Var(&rate, "rate", 0, "maximum messages per second; 0 for unlimited")
+	f.Var((*rateValue)(&rate), "rate", "maximum messages per second, such as 10 or 600/m; 0 for unlimited")
 	f.StringVar(&id, "id", "",
 		"message ID; repeating the command with it adds no second message")
 	f.StringArrayVar(&headers, "header", nil,
 		"a header as `NAME=VALUE`; may be repeated")
 	durationVar(f, &delay, "delay", 0, "postpone the first delivery by this long")
 	return cmd
+}
+
+// rateValue is a number of messages per second. It may also be written like a topic's rate.
+type rateValue float64
+
+func (v *rateValue) Type() string { return "rate" }
+
+func (v *rateValue) String() string { return fmt.Sprint(float64(*v)) }
+
+func (v *rateValue) Set(text string) error {
+	if n, err := strconv.ParseFloat(text, 64); err == nil && !math.IsNaN(n) {
+		*v = rateValue(n)
+		return nil
+	}
+	r, err := terms.ParseRate(text)
+	if *v = 0; r.IsSet() {
+		*v = rateValue(float64(r.N) / r.Per.Seconds())
+	}
+	return err
 }
 
 // parseHeaders parses the values of --header.
@@ -207,11 +233,33 @@ func (p *pace) wait(ctx context.Context) bool {
 	return true
 }
 
-// readPayload returns the contents of a file or standard input. It reads at most one byte past the
+// payloadArgument returns the payload that the argument MESSAGE stands for.
+func (a *app) payloadArgument(message string) ([]byte, error) {
+	file, isFile := strings.CutPrefix(message, "@")
+	switch {
+	case !isFile && message != "-":
+		return []byte(message), nil
+	case file == "":
+		return nil, usagef("@ must be followed by the name of a file")
+	}
+	payload, err := a.readPayload(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w; to send a payload that begins with @, pipe it in", err)
+	}
+	return payload, err
+}
+
+// readPayload returns the bytes of a file or standard input. It reads at most one byte past the
 // payload limit, which is enough for the server to reject it.
 func (a *app) readPayload(file string) ([]byte, error) {
-	if file == "" || file == "-" {
-		return io.ReadAll(io.LimitReader(a.stdin, maxPayload+1))
+	in := a.stdin
+	if file != "" && file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		in = f
 	}
-	return readFileUpTo(file, maxPayload+1)
+	return io.ReadAll(io.LimitReader(in, maxPayload+1))
 }

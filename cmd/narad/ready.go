@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/cmd/internal/login"
+	"narad/internal/textfile"
 	"narad/server/config"
 )
 
@@ -49,7 +50,9 @@ file NARAD_HEALTH_URL_FILE, so the check also follows the server's flags.`,
 				return a.probe(login.WithScheme(a.global.Server, "http"))
 			}
 			// The file is missing outside the image, and until the server has recovered.
-			if url, _ := os.ReadFile(os.Getenv(envHealthURLFile)); len(url) > 0 && r.file == "" {
+			const maxURLBytes = 4096
+			url, _ := textfile.ReadFile(os.Getenv(envHealthURLFile), maxURLBytes)
+			if len(url) > 0 && r.file == "" {
 				return a.probe(string(url))
 			}
 			from, err := containerMode()

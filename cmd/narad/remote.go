@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"narad/internal/certs"
 	"narad/internal/metastore"
+	"narad/internal/textfile"
 )
 
 // remoteFlags are the flags that describe a remote cluster.
@@ -46,7 +47,7 @@ func (r *remoteFlags) body(a *app, cmd *cobra.Command) (map[string]any, error) {
 	case r.caFile != "" && r.noCA:
 		return nil, usagef("use --ca-file or --no-ca, not both")
 	case r.caFile != "":
-		pem, err := os.ReadFile(r.caFile)
+		pem, err := textfile.ReadFile(r.caFile, certs.MaxFileBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -69,7 +70,7 @@ func (r *remoteFlags) body(a *app, cmd *cobra.Command) (map[string]any, error) {
 	}
 
 	if r.passwordStdin {
-		password, err := a.readLine()
+		password, err := a.readPassword()
 		if err != nil {
 			return nil, err
 		}

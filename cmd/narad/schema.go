@@ -4,13 +4,12 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"narad/client"
+	"narad/internal/textfile"
 )
 
 // maxDocument is the maximum schema size that a command reads, in bytes. The server's limit is
@@ -27,32 +26,21 @@ func (a *app) document(from string) (json.RawMessage, error) {
 	case from == "":
 		return nil, nil
 	case from == "-":
-		text, err = io.ReadAll(io.LimitReader(a.stdin, maxDocument+1))
+		name = textfile.Stdin
+		text, err = textfile.Read(a.stdin, name, maxDocument)
 	case isFile:
-		text, err = readFileUpTo(name, maxDocument+1)
+		text, err = textfile.ReadFile(name, maxDocument)
 	default:
-		text = []byte(from)
+		name = "--schema"
+		text, err = textfile.Read(strings.NewReader(from), name, maxDocument)
 	}
-
-	switch {
-	case err != nil:
-		return nil, err
-	case len(text) > maxDocument:
-		return nil, fmt.Errorf("the schema is larger than %d bytes", maxDocument)
-	case !json.Valid(text):
-		return nil, fmt.Errorf("the schema is not valid JSON")
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the schema: %w", err)
+	}
+	if err := textfile.CheckJSON(text); err != nil {
+		return nil, fmt.Errorf("the schema is not valid JSON: %s, %w", name, err)
 	}
 	return text, nil
-}
-
-// readFileUpTo returns at most the first n bytes of a file, which may be an endless device.
-func readFileUpTo(name string, n int64) ([]byte, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, n))
 }
 
 func (a *app) topicSchemaCommand() *cobra.Command {

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"narad/internal/textfile"
 	"narad/internal/version"
 	"narad/server/config"
 	"narad/server/daemon"
@@ -210,7 +211,7 @@ func checkPeerCerts(c *config.Loaded) error {
 
 // addSources adds the environment, the flags and the config file to from.
 func (r *serveRun) addSources(flags *pflag.FlagSet, from *config.Sources) (err error) {
-	from.Environ, from.ReadFile = os.Environ(), os.ReadFile
+	from.Environ, from.ReadFile = os.Environ(), textfile.ReadBytes
 	from.Hostname, _ = os.Hostname() // validated by config.Load
 	from.Service = underSystemd()
 
@@ -286,12 +287,12 @@ func readConfigFile(name string) (string, []byte, error) {
 	if name == "" {
 		return "", nil, nil
 	}
-	text, err := readFileUpTo(name, maxConfigFile+1)
+	text, err := textfile.ReadFile(name, maxConfigFile)
 	switch {
-	case err != nil:
+	case errors.As(err, new(*fs.PathError)):
 		return "", nil, usagef("cannot read the configuration file %s: %w", name, cause(err))
-	case len(text) > maxConfigFile:
-		return "", nil, usagef("the configuration file %s is larger than %d bytes", name, maxConfigFile)
+	case err != nil:
+		return "", nil, usagef("the configuration file %w", err)
 	case text == nil:
 		text = []byte{}
 	}

@@ -14,6 +14,8 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
+
+	"narad/internal/textfile"
 )
 
 // print writes to standard output.
@@ -67,29 +69,8 @@ func (t table) row(cells ...any) {
 
 func (t table) flush() error { return t.w.Flush() }
 
-// maxLine is the longest line that readLine accepts, in bytes.
-const maxLine = 4096
-
-// readLine reads one line from standard input without buffering, so that the rest remains available
-// for a second password or a payload.
-func (a *app) readLine() (string, error) {
-	var line []byte
-	b := make([]byte, 1)
-	for len(line) <= maxLine {
-		n, err := a.stdin.Read(b)
-		if n == 1 && b[0] == '\n' {
-			return strings.TrimSuffix(string(line), "\r"), nil
-		}
-		line = append(line, b[:n]...)
-		if errors.Is(err, io.EOF) && len(line) > 0 {
-			return string(line), nil
-		}
-		if err != nil {
-			return "", errors.New("unexpected end of standard input")
-		}
-	}
-	return "", fmt.Errorf("the line on standard input is longer than %d bytes", maxLine)
-}
+// readPassword reads a password from the next line of standard input.
+func (a *app) readPassword() (string, error) { return textfile.ReadPassword(a.stdin) }
 
 // askPassword prompts for a password with echo disabled. It returns "" if standard input is not a
 // terminal.
@@ -142,7 +123,7 @@ func (a *app) confirm(question, declined, flag string) error {
 		question = fmt.Sprintf("On %s: %s", a.server, question)
 	}
 	fmt.Fprint(a.stderr, printable(question)+" [y/N] ")
-	resp, err := a.readLine()
+	resp, err := textfile.ReadLine(a.stdin)
 	if err != nil {
 		fmt.Fprintln(a.stderr)
 		return fmt.Errorf("%s: no confirmation received; use %s to skip the prompt", declined, flag)

@@ -17,6 +17,7 @@ import (
 
 	"narad/client"
 	"narad/server/config"
+	"narad/server/declare/flagtext"
 	"narad/server/declare/terms"
 )
 
@@ -45,7 +46,8 @@ func (t *topicFlags) add(f *pflag.FlagSet) {
 	t.flags = f
 	f.IntVar(&t.partitions, "partitions", 0, "number of partitions")
 	durationVar(f, &t.retention, "retention", 0,
-		"how long finished messages are kept, such as 12h or 7d; at least 1h; 0 means forever")
+		"how long finished messages are kept, such as 12h or 7d; at least 1h; or forever")
+	flagtext.ZeroIs(f, "retention", terms.Forever)
 	durationVar(f, &t.visibility, "visibility", 0, "how long a message is leased to a consumer")
 	f.IntVar(&t.maxInFlight, "max-in-flight", 0,
 		"maximum leased messages per partition; 0 for the server's default")
@@ -610,7 +612,7 @@ func offsetsText(p client.PartitionStats) string {
 
 func retentionText(ms int64) string {
 	if ms == 0 {
-		return "forever"
+		return terms.Forever
 	}
 	return millisText(ms)
 }

@@ -12,6 +12,7 @@ import (
 
 	"narad/client"
 	"narad/server/broker"
+	"narad/server/declare/flagtext"
 	"narad/server/declare/terms"
 )
 
@@ -29,11 +30,14 @@ func (r *retryFlags) add(f *pflag.FlagSet) {
 	f.BoolVar(&r.expire, "expire", false,
 		"let the retention remove messages that are not done too; =false turns it off")
 	f.StringVar(&r.backoff, "backoff", "",
-		`delays after each failure, such as 1s,10s,1m; the last one repeats; "" for none`)
+		`delays after each failure, such as 1s,10s,1m; the last one repeats; or none`)
 	f.IntVar(&r.maxDeliveries, "max-deliveries", 0,
 		"failures after which a message goes to --dead-letter, 1 to 1000")
 	f.StringVar(&r.deadLetter, "dead-letter", "",
-		`topic for messages that reach --max-deliveries, created if missing; "" for neither`)
+		`topic for messages that reach --max-deliveries, created if missing; none removes both`)
+	flagtext.ZeroIs(f, "max-deliveries", terms.None)
+	flagtext.EmptyIs(f, "backoff", terms.None)
+	flagtext.EmptyIs(f, "dead-letter", terms.None)
 	durationVar(f, &r.dedupWindow, "dedup-window", 0,
 		"how long a message ID suppresses duplicates, at most 24h; 0 for the default, 10m")
 	f.IntVar(&r.dedupRecords, "dedup-records", 0,

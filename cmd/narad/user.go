@@ -21,10 +21,11 @@ func (a *app) userCommand() *cobra.Command {
 const grantUsage = "permission as ACTION:TOPIC,TOPIC…, or admin; ACTION is produce, consume, " +
 	"create or purge, and TOPIC may end in *; can be repeated"
 
-// parseGrants parses grants such as "produce:orders,billing-*" and "admin".
+// parseGrants parses grants such as "produce:orders,billing-*" and "admin". One text may have
+// several, separated by spaces.
 func parseGrants(texts []string) ([]client.Grant, error) {
 	grants := []client.Grant{}
-	for _, text := range texts {
+	for text := range strings.FieldsSeq(strings.Join(texts, " ")) {
 		action, patterns, _ := strings.Cut(text, ":")
 		g := client.Grant{Action: action}
 		switch {
@@ -71,7 +72,7 @@ func (a *app) newPassword(cmd *cobra.Command, flag string, fromStdin bool) (stri
 	case given != nil && given.Changed:
 		return given.Value.String(), nil
 	case fromStdin:
-		return a.readLine()
+		return a.readPassword()
 	}
 
 	first, err := a.askPassword("New password: ")

@@ -11,21 +11,22 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"narad/internal/textfile"
 )
 
 // pollInterval is how often the files are read. Polling works with every way of replacing them,
 // including the symbolic links of a Kubernetes Secret.
 const pollInterval = time.Second
 
-// maxFileBytes is several times the size of a bundle of all public authorities.
-const maxFileBytes = 1 << 20
+// MaxFileBytes is several times the size of a bundle of all public authorities.
+const MaxFileBytes = 1 << 20
 
 // Files holds the paths of PEM files. CA is empty if peers present no certificates.
 type Files struct{ Cert, Key, CA string }
@@ -173,7 +174,7 @@ func (f Files) read() (contents, error) {
 	return text, nil
 }
 
-// readFile reads a regular file of at most maxFileBytes. A FIFO or a device could block forever.
+// readFile reads a regular file of at most MaxFileBytes. A FIFO or a device could block forever.
 func readFile(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO blocks too
 	if err != nil {
@@ -187,11 +188,7 @@ func readFile(path string) ([]byte, error) {
 	if !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file", path)
 	}
-	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
-	if len(text) > maxFileBytes {
-		return nil, fmt.Errorf("%s is larger than %d bytes", path, maxFileBytes)
-	}
-	return text, err
+	return textfile.Read(f, path, MaxFileBytes)
 }
 
 func (f Files) pairError(err error) error {

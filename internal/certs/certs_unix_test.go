@@ -26,7 +26,7 @@ func TestStrangeFiles(t *testing.T) {
 			{"not a regular file", func() error { return os.Symlink("/dev/zero", path) }},
 			{"not a regular file", func() error { return os.Mkdir(path, 0o700) }},
 			{"is larger than", func() error {
-				return os.WriteFile(path, []byte(strings.Repeat("\n", maxFileBytes+1)), 0o600)
+				return os.WriteFile(path, []byte(strings.Repeat("\n", MaxFileBytes+1)), 0o600)
 			}},
 		} {
 			before := r.Current()

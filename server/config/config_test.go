@@ -236,10 +236,10 @@ func TestFileIsStrict(t *testing.T) {
 		{`{"http":{"max_connections":"7"}}`, "it must be a number"},
 		{`{"http":{"read_timeout":10}}`, "it must be a string: a duration like"},
 		{`[]`, "must be a JSON object"},
-		{``, "unexpected end of file"},
-		{`{"http":{"addr":":1"}`, "unexpected end of file"},
-		{`{"http":{"addr":":1"}}{}`, "unexpected text after the JSON object"},
-		{"{\"http\":\n{\"addr\":\":1\",}}", "the file narad.json: line 2: "},
+		{``, "unexpected end of JSON input"},
+		{`{"http":{"addr":":1"}`, "unexpected end of JSON input"},
+		{`{"http":{"addr":":1"}}{}`, "line 1, column 23: invalid JSON"},
+		{"{\"http\":\n{\"addr\":\":1\",}}", "the file narad.json: line 2, column 14: "},
 		{`{"storage":{"segment_bytes":1}}`, "storage.segment_bytes is 1 (from the file narad.json, line 1): it is an internal constant (64 MiB) and cannot be set"},
 		{`{"storage":{"flush_interval_ms":100}}`, "internal constant (100 ms)"},
 		{`{"storage":{"fsync_mode":"batched"}}`, "internal constant (batched)"},
@@ -423,4 +423,69 @@ func FuzzFile(f *testing.F) {
 		require.ErrorAs(t, err, &e)
 		require.NotEmpty(t, e.Problems)
 	})
+}
+
+func TestNumbersTakeUnitsAndWords(t *testing.T) {
+	for _, tc := range []struct{ key, text, want string }{
+		{"topic.default_retention_age_ms", "7d", "604800000"},
+		{"topic.default_retention_age_ms", "forever", "0"},
+		{"topic.default_max_size_bytes", "1.5 GiB", "1610612736"},
+		{"topic.default_max_size_bytes", "none", "0"},
+		{"storage.scrub_interval_ms", "never", "0"},
+		{"storage.scrub_interval_ms", "1m", "60000"},
+		{"storage.scrub_bytes_per_second", "1 MiB/s", "1048576"},
+		{"http.max_connections", "unlimited", "0"},
+		{"http.idle_timeout", "1d", "24h"},
+		{"topic.default_max_size_bytes", "1,5GiB", ""},
+		{"storage.min_free_bytes", "none", ""}, // its 0 is a default, not the lack of a limit
+		{"storage.scrub_interval_ms", "1.0005s", ""},
+		{"topic.default_partitions", "3s", ""},
+	} {
+		section, name, _ := strings.Cut(tc.key, ".")
+		s := newLoader().byKey[tc.key]
+		for _, from := range []Sources{
+			file(fmt.Sprintf(`{%q: {%q: %q}}`, section, name, tc.text)), {Environ: []string{s.env + "=" + tc.text}},
+		} {
+			l, err := load(from)
+			if tc.want == "" {
+				require.Error(t, err, tc)
+				continue
+			}
+			require.NoError(t, err, tc)
+			require.Equal(t, tc.want, s.get(&l.Config), tc)
+		}
+	}
+}
+
+// A file's secret never changes silently: it has the same bytes, or is refused until it is rotated.
+func TestClusterSecretFileIsExactOrRefused(t *testing.T) {
+	const secret = "0123456789abcdef"
+	from := func(variable, content string) Sources {
+		return Sources{
+			Environ:  []string{variable + "_FILE=secret"},
+			ReadFile: func(string, int) ([]byte, error) { return []byte(content), nil },
+		}
+	}
+	l, err := load(from(envClusterSecret, secret+"\n"+secret+"\r\n\r\n"))
+	require.NoError(t, err)
+	require.EqualValues(t, secret+"\n"+secret, l.Secrets.ClusterSecret)
+
+	for content, want := range map[string]string{
+		"\ufeff" + secret:        "byte order mark",
+		secret + " ":             "a space",
+		"\n" + secret:            "a blank line",
+		secret + "\r\n" + secret: "carriage return",
+		secret + "\xe9":          "line 1, column 17: the text is not UTF-8",
+	} {
+		require.Contains(t, problems(t, from(envClusterSecret, content))[0], want)
+		rotating := from(envPreviousSecret, content)
+		rotating.Environ = append(rotating.Environ, envClusterSecret+"="+secret)
+		l, err := load(rotating)
+		require.NoError(t, err)
+		require.EqualValues(t, content, l.Secrets.ClusterSecretPrevious)
+	}
+}
+
+func TestVariableFromAFileWithCRLF(t *testing.T) {
+	require.Contains(t, problems(t, Sources{Environ: []string{"NARAD_DATA_DIR=/data\r"}})[0], "carriage return")
 }

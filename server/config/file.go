@@ -5,8 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
+
+	"narad/internal/textfile"
 )
 
 // entry is one value in the file.
@@ -19,6 +20,9 @@ type entry struct {
 // parseFile returns the values in a configuration file, which is a JSON object of objects. Invalid
 // JSON and repeated keys are errors.
 func parseFile(file []byte) ([]entry, error) {
+	if err := textfile.CheckJSON(file); err != nil {
+		return nil, err
+	}
 	p := fileParser{src: file, dec: json.NewDecoder(bytes.NewReader(file)), seen: map[string]bool{}}
 	p.dec.UseNumber()
 	if err := p.top(); err != nil {
@@ -45,13 +49,7 @@ func (p *fileParser) top() error {
 	if token != json.Delim('{') {
 		return p.at(errors.New("a configuration file must be a JSON object"))
 	}
-	if err := p.object(""); err != nil {
-		return err
-	}
-	if _, err := p.dec.Token(); !errors.Is(err, io.EOF) {
-		return p.at(errors.New("unexpected text after the JSON object"))
-	}
-	return nil
+	return p.object("")
 }
 
 // object reads an object's members after its opening brace, joining section and member names into
@@ -101,24 +99,10 @@ func (p *fileParser) section(name string) error {
 }
 
 // line returns the line that the decoder has reached.
-func (p *fileParser) line() int { return p.lineAt(p.dec.InputOffset()) }
-
-func (p *fileParser) lineAt(offset int64) int {
-	before := p.src[:min(int(offset), len(p.src))]
-	return 1 + bytes.Count(before, []byte("\n"))
-}
+func (p *fileParser) line() int { return 1 + bytes.Count(p.src[:p.dec.InputOffset()], []byte("\n")) }
 
 // at adds the current line to an error.
-func (p *fileParser) at(err error) error {
-	if errors.Is(err, io.EOF) {
-		err = errors.New("unexpected end of file")
-	}
-	line := p.line()
-	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		line = p.lineAt(syntax.Offset)
-	}
-	return fmt.Errorf("line %d: %w", line, err)
-}
+func (p *fileParser) at(err error) error { return fmt.Errorf("line %d: %w", p.line(), err) }
 
 // isSection reports whether some key starts with name and a dot.
 func isSection(name string) bool {

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"narad/server/declare/terms"
 )
 
 // kind is the JSON type of a value.
@@ -29,6 +31,8 @@ type setting struct {
 	doc     string
 	set     func(c *Config, text string) bool // returns false if the value is not allowed
 	get     func(c *Config) string
+	// spelled reads a number that is not plain digits, such as "7d". It is nil for other kinds.
+	spelled func(text string) (int64, bool)
 }
 
 // means sets the key's documentation.
@@ -48,11 +52,17 @@ func number[T integer](
 	if zero != "" {
 		allowed = fmt.Sprintf("0 (%s), or an integer from %d to %d", zero, lo, hi)
 	}
+	spelled := func(text string) (int64, bool) { return parseSpelled(key, zero, text) }
 	return setting{
 		key: key, env: env, kind: numberKind, initial: fmt.Sprint(initial), allowed: allowed,
+		spelled: spelled,
 		set: func(c *Config, text string) bool {
 			n, err := strconv.ParseInt(text, 10, 64)
-			if err != nil || !inRange(n, int64(lo), int64(hi), zero) {
+			ok := err == nil
+			if !ok {
+				n, ok = spelled(text)
+			}
+			if !ok || !inRange(n, int64(lo), int64(hi), zero) {
 				return false
 			}
 			*field(c) = T(n)
@@ -60,6 +70,27 @@ func number[T integer](
 		},
 		get: func(c *Config) string { return fmt.Sprint(*field(c)) },
 	}
+}
+
+// parseSpelled reads a number as commands print it: with a unit, if the key names one, or as the
+// word for 0. zero is as in number.
+func parseSpelled(key, zero, text string) (int64, bool) {
+	switch {
+	case (zero == "never" || zero == terms.Forever) && text == zero:
+		return 0, true
+	case terms.IsNoLimit(zero) && terms.IsNoLimit(text):
+		return 0, true
+	case !strings.ContainsFunc(text, isLetter):
+		return 0, false
+	case strings.HasSuffix(key, "_ms"):
+		d, err := terms.ParseDuration(text)
+		return d.Milliseconds(), err == nil && d%time.Millisecond == 0
+	case strings.HasSuffix(key, "_bytes_per_second"):
+		return terms.ParseBytes(strings.TrimSuffix(text, "/s"))
+	case strings.Contains(key, "_bytes"):
+		return terms.ParseBytes(text)
+	}
+	return 0, false
 }
 
 // oneOf is an integer setting with two allowed values.
@@ -94,7 +125,7 @@ func duration(
 	return setting{
 		key: key, env: env, kind: textKind, initial: short(initial), allowed: allowed,
 		set: func(c *Config, text string) bool {
-			d, err := time.ParseDuration(text)
+			d, err := terms.ParseDuration(text)
 			if err != nil || !inRange(d, lo, hi, zero) {
 				return false
 			}
@@ -121,15 +152,14 @@ func short(d time.Duration) string {
 func millis(
 	key, env string, field func(*Config) *time.Duration, initial, lo, hi int64, zero string,
 ) setting {
-	// number does the checks and the texts, but stores its result in a throwaway variable.
-	s := number(key, env, func(*Config) *int64 { return new(int64) }, initial, lo, hi, zero)
-	check := s.set
+	count := func(c *Config) *int64 { return (*int64)(field(c)) }
+	s := number(key, env, count, initial, lo, hi, zero)
+	store := s.set
 	s.set = func(c *Config, text string) bool {
-		if !check(c, text) {
+		if !store(c, text) {
 			return false
 		}
-		n, _ := strconv.ParseInt(text, 10, 64)
-		*field(c) = time.Duration(n) * time.Millisecond
+		*field(c) *= time.Millisecond
 		return true
 	}
 	s.get = func(c *Config) string { return fmt.Sprint(field(c).Milliseconds()) }

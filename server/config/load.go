@@ -24,7 +24,7 @@ type Sources struct {
 	Mode     map[string]string // defaults of a mode such as the development server, by key
 	ModeName string            // the command that selects the mode: "server start --dev"
 	FileName string            // for errors
-	File     []byte            // nil if there is no file
+	File     []byte            // decoded; nil if there is no file
 	Environ  []string          // NAME=value
 	Flags    []Flag
 	Joining  bool // Peers came from a running cluster, so fewer than three are allowed
@@ -33,9 +33,9 @@ type Sources struct {
 	// Service says that Environ was written for the server alone, so that a variable of the
 	// command line is a mistake there.
 	Service bool
-	// ReadFile reads a secret that a variable such as NARAD_ADMIN_PASSWORD_FILE names. If it is
-	// nil, such variables are unknown.
-	ReadFile func(name string) ([]byte, error)
+	// ReadFile returns the bytes, at most limit, of a secret that a variable such as
+	// NARAD_ADMIN_PASSWORD_FILE names. If it is nil, such variables are unknown.
+	ReadFile func(name string, limit int) ([]byte, error)
 }
 
 // Loaded is a validated configuration that records where each value came from.
@@ -197,7 +197,7 @@ func (l *loader) apply(s setting, value, origin string) {
 	shown := fmt.Sprintf("%q", value)
 	if s.key == "" {
 		shown = "" // never show a secret
-	} else if s.kind == numberKind || s.kind == booleanKind {
+	} else if (s.kind == numberKind || s.kind == booleanKind) && value == strings.TrimSpace(value) {
 		shown = value
 	}
 	l.reject(s.name(), shown, origin, "it must be "+s.allowed)
@@ -239,6 +239,11 @@ func (l *loader) file(from Sources) {
 // fromFile applies one value from the file, after checking its JSON type.
 func (l *loader) fromFile(s setting, e entry, origin string) {
 	value, wrong := s.kind.textOf(e.value)
+	if text, wrongText := textKind.textOf(e.value); wrongText == "" && s.spelled != nil {
+		if _, ok := s.spelled(text); ok {
+			value, wrong = text, ""
+		}
+	}
 	if wrong != "" {
 		l.loaded.origins[s.key] = origin
 		l.reject(e.key, compact(e.value), origin, fmt.Sprintf("it must be %s: %s", wrong, s.allowed))
@@ -287,7 +292,10 @@ func (l *loader) environ(from Sources) {
 		if value == "" || isForOthers || injected.MatchString(variable) {
 			continue
 		}
-		if s, known := l.byEnv[name]; known {
+		if s, known := l.byEnv[name]; known && strings.HasSuffix(value, "\r") && name != envPreviousSecret {
+			l.reject(s.name(), "", fromVariable+name,
+				"it ends in a carriage return; save the file that sets it with LF line endings")
+		} else if known {
 			l.apply(s, value, fromVariable+name)
 		} else if s, isSecret := l.secretFor(name); isSecret && from.ReadFile != nil {
 			l.secretFile(s, value, from.ReadFile)
@@ -312,33 +320,6 @@ func (l *loader) unknownVariable(name string) {
 		l.reject(name, "", origin, "unknown variable; name the file with --config")
 	case strings.HasPrefix(name, prefix):
 		l.warn("ignoring unknown environment variable %s", name)
-	}
-}
-
-// fileSuffix turns the variable of a secret into one that names a file with that secret.
-const fileSuffix = "_FILE"
-
-// secretFor returns the secret whose file a variable names.
-func (l *loader) secretFor(variable string) (setting, bool) {
-	s, known := l.byEnv[strings.TrimSuffix(variable, fileSuffix)]
-	return s, known && s.key == ""
-}
-
-// secretFile applies a secret from a file. The secret's own variable sorts first, and so has been
-// applied already.
-func (l *loader) secretFile(s setting, path string, read func(string) ([]byte, error)) {
-	origin := fromVariable + s.env + fileSuffix
-	text, err := read(path)
-	value := strings.TrimRight(string(text), "\r\n")
-	switch {
-	case l.loaded.Origin(s.env) == fromVariable+s.env:
-		l.reject(s.env, "", origin, "set only one of the two variables")
-	case err != nil:
-		l.reject(s.env, "", origin, err.Error())
-	case value == "":
-		l.reject(s.env, "", origin, "the file "+path+" is empty")
-	default:
-		l.apply(s, value, origin)
 	}
 }
 

@@ -317,10 +317,10 @@ var settings = []setting{
 		"1 to 72 bytes", func(s string) bool { return len(s) <= 72 }).
 		means("Password of the user `admin`. It is used only if the data directory has no users " +
 			"yet."),
-	secret("NARAD_CLUSTER_SECRET", func(c *Config) *Secret { return &c.Secrets.ClusterSecret },
+	secret(envClusterSecret, func(c *Config) *Secret { return &c.Secrets.ClusterSecret },
 		"at least 16 bytes; generate one with `openssl rand -base64 32`", isLongEnough).
 		means("Secret shared by all nodes of a cluster. Required on a node with peers."),
-	secret("NARAD_CLUSTER_SECRET_PREVIOUS",
+	secret(envPreviousSecret,
 		func(c *Config) *Secret { return &c.Secrets.ClusterSecretPrevious }, "any string", notEmpty).
 		means("The previous secret, during a rotation. It may be shorter than 16 bytes."),
 }

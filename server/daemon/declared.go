@@ -11,6 +11,7 @@ import (
 	"narad/cluster/metaraft"
 	"narad/engine/topicdir"
 	"narad/internal/metastore"
+	"narad/internal/textfile"
 	"narad/server/broker"
 	"narad/server/broker/auth"
 	"narad/server/config"
@@ -29,7 +30,7 @@ func readDeclared(c *config.Loaded) (*declare.File, error) {
 	if c.Topic.File == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(c.Topic.File)
+	text, err := textfile.ReadFile(c.Topic.File, declare.MaxFileBytes)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the declared topics: %w", err)
 	}

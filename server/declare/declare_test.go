@@ -198,7 +198,7 @@ func TestApply(t *testing.T) {
 		"change orders partitions:4>6 backoff:1s,1m>none",
 		"change plain tracked:false>true visibility:30s>1m parent:none>mail-dead",
 		"none late",
-		`change mail retention:10m>2h tags:tier="1">tier="2"`,
+		`change mail retention:10m>2h tags:{"tier": "1"}>{"tier": "2"}`,
 		"change dead durable-leases:false>true",
 	}, r.apply("root", `
 topics:
@@ -338,4 +338,42 @@ func TestFIFOQueue(t *testing.T) {
 	r.apply("root", "topics:\n  unordered.fifo:")
 	_, err := r.run((*File).Apply, "root", "queues:\n  unordered.fifo:")
 	require.ErrorContains(t, err, "ordered is false, and cannot be changed")
+}
+
+// A value that a result shows declares the same again.
+func TestPrintedValuesCanBeDeclared(t *testing.T) {
+	for _, tc := range []struct{ rows, key, written, printed string }{
+		{"topic", "backoff", "[1s, 24h]", "1s,1d"},
+		{"topic", "backoff", "[]", "none"},
+		{"topic", "weights", "{a: 010, b: 2}", "a=10,b=2"},
+		{"topic", "retention", "0s", "forever"},
+		{"topic", "max-size", "1.5 GiB", "1536MiB"},
+		{"topic", "rate", "unlimited", "none"},
+		{"topic", "max-deliveries", "none", "none"},
+		{"topic", "dead-letter", "none", "none"},
+		{"topic", "dead-letter", "'none'", `"none"`},
+		{"topic", "partitions", "010", "10"},
+		{"queue", "tags", "{a: 010, 'b: c': d}", `{"a": "010", "b: c": "d"}`},
+		{"topic", "schema", "{enum: [010, -010, 09, '010']}", documentText([]byte(`{"enum":[10,-10,9,"010"]}`))},
+	} {
+		rows := map[string]map[string]row{"topic": topicRows, "queue": queueRows}[tc.rows]
+		texts := []string{tc.written, tc.printed}
+		if tc.key == keySchema { // it is shown as a digest
+			texts = texts[:1]
+		}
+		for _, text := range texts {
+			value, _, err := readYAML([]byte(text))
+			require.NoError(t, err)
+			s, err := rows[tc.key](value)
+			require.NoError(t, err, "%s: %s", tc.key, text)
+			require.Equal(t, tc.printed, s.value, "%s: %s", tc.key, text)
+		}
+	}
+}
+
+func TestNoneRemovesADeadLetterTopic(t *testing.T) {
+	r := newRig(t)
+	r.apply("root", "topics: {none: {}, a: {max-deliveries: 3, dead-letter: 'none'}}")
+	require.Equal(t, []string{`change a max-deliveries:3>none dead-letter:"none">none`},
+		r.apply("root", "\ufefftopics: {a: {max-deliveries: none, dead-letter: none, parent: none}}"))
 }

@@ -2,6 +2,7 @@ package declare
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/textfile"
 	"narad/server/broker"
 	"narad/server/declare/terms"
 	"narad/server/internal/sqsqueue"
@@ -70,6 +72,10 @@ func Parse(text []byte, d Defaults) (*File, error) {
 	if len(text) > MaxFileBytes {
 		line := 1 + strings.Count(string(text[:MaxFileBytes]), "\n")
 		return nil, errorAt(line, "the file is larger than %d KiB; split it", MaxFileBytes>>10)
+	}
+	text, err := textfile.Decode(text)
+	if e, ok := errors.AsType[*textfile.Error](err); ok {
+		return nil, errorAt(e.Line, "%s", e.Reason)
 	}
 	root, expanded, err := readYAML(text)
 	if err != nil {
@@ -263,7 +269,7 @@ func sortByLinks(all []*declaration) (sorted []*declaration, err error) {
 		byName[d.name] = d
 	}
 	for _, d := range all {
-		if parent := byName[d.find(keyParent).value]; parent != nil {
+		if parent := d.find(keyParent).target(byName); parent != nil {
 			parent.children = append(parent.children, d)
 		}
 	}
@@ -276,7 +282,7 @@ func sortByLinks(all []*declaration) (sorted []*declaration, err error) {
 		}
 		finished[d] = false
 		for _, link := range []setting{d.find(keyParent), d.find(keyDeadLetter)} {
-			target := byName[link.value]
+			target := link.target(byName)
 			if target == nil {
 				continue // it may exist already, which Apply checks
 			}
@@ -297,6 +303,14 @@ func sortByLinks(all []*declaration) (sorted []*declaration, err error) {
 		}
 	}
 	return sorted, nil
+}
+
+// target returns the declaration that a parent or a dead-letter setting names, or nil.
+func (s setting) target(byName map[string]*declaration) *declaration {
+	if s.value == terms.None {
+		return nil
+	}
+	return byName[strings.Trim(s.value, `"`)] // see nameText
 }
 
 // AllExist reports whether s has every declared topic.

@@ -135,7 +135,7 @@ var sharedRows = map[string]row{
 	"weights": changeable(weights,
 		func(t *existing) map[string]int { return t.Weights.Map() },
 		func(r *request, byKey map[string]int) { r.Weights = &byKey }),
-	"max-deliveries": changeable(positive,
+	"max-deliveries": changeable(positiveOrNone,
 		func(t *existing) int { return int(t.MaxDeliveries) },
 		func(r *request, n int) { r.MaxDeliveries = &n }),
 	keyDeadLetter: changeable(topicName,
@@ -255,10 +255,10 @@ func tags(n *yaml.Node) (setting, error) {
 		var all []string
 		for _, name := range slices.Sorted(maps.Keys(want)) {
 			if value, found := get(name); found {
-				all = append(all, name+"="+strconv.Quote(value))
+				all = append(all, fmt.Sprintf("%q: %q", name, value))
 			}
 		}
-		return orNone(strings.Join(all, " "))
+		return "{" + strings.Join(all, ", ") + "}"
 	}
 	return setting{
 		value: format(metastore.NewLabels(want).Get),

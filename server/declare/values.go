@@ -3,7 +3,6 @@ package declare
 import (
 	"cmp"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -13,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"narad/internal/metastore"
+	"narad/internal/textfile"
 	"narad/server/broker/schema"
 	"narad/server/declare/terms"
 )
@@ -20,9 +20,10 @@ import (
 // The kinds of value. Their errors continue a sentence that begins with the key.
 var (
 	positive       = kind[int]{parsePositive, strconv.Itoa}
+	positiveOrNone = kind[int]{parsePositiveOrNone, terms.Concurrency}
 	boolean        = kind[bool]{parseBool, strconv.FormatBool}
 	forGood        = kind[bool]{parseTrue, strconv.FormatBool}
-	topicName      = kind[string]{parseName, orNone}
+	topicName      = kind[string]{parseName, nameText}
 	millis         = kind[int64]{parseMillis, millisText}
 	positiveMillis = kind[int64]{parsePositiveMillis, millisText}
 	retention      = kind[int64]{parseRetention, retentionText}
@@ -40,7 +41,15 @@ func scalar[T any](parse func(string) (T, error)) func(*yaml.Node) (T, error) {
 	return func(n *yaml.Node) (T, error) { return parse(n.Value) }
 }
 
-func orNone(text string) string { return cmp.Or(text, "none") }
+func orNone(text string) string { return cmp.Or(text, terms.None) }
+
+// nameText is the inverse of parseName.
+func nameText(name string) string {
+	if name == terms.None {
+		return strconv.Quote(name)
+	}
+	return orNone(name)
+}
 
 func parsePositive(n *yaml.Node) (int, error) {
 	v, err := strconv.ParseInt(n.Value, 10, 32)
@@ -48,6 +57,13 @@ func parsePositive(n *yaml.Node) (int, error) {
 		return 0, errors.New("must be a positive whole number")
 	}
 	return int(v), nil
+}
+
+func parsePositiveOrNone(n *yaml.Node) (int, error) {
+	if terms.IsNoLimit(n.Value) {
+		return 0, nil
+	}
+	return parsePositive(n)
 }
 
 func parseBool(n *yaml.Node) (on bool, err error) {
@@ -66,7 +82,11 @@ func parseTrue(n *yaml.Node) (bool, error) {
 	return on, err
 }
 
+// parseName reads the name of a topic, or none as "". In quotes, none is a name.
 func parseName(n *yaml.Node) (string, error) {
+	if n.Value == terms.None && n.Style == 0 {
+		return "", nil
+	}
 	if isNull(n) || metastore.ValidateName(n.Value) != nil {
 		return "", errors.New("must be the name of a topic or a queue")
 	}
@@ -102,6 +122,9 @@ func parseWeights(n *yaml.Node) (map[string]int, error) {
 	if n.Value == terms.None {
 		return nil, nil
 	}
+	if byKey, err := terms.ParseWeights(n.Value); err == nil { // as the flag has them
+		return byKey, nil
+	}
 	pairs, err := pairsOf(n, "a mapping")
 	if err != nil || isNull(n) {
 		return nil, errWeights
@@ -115,10 +138,8 @@ func parseWeights(n *yaml.Node) (map[string]int, error) {
 	return byKey, nil
 }
 
-const forever = "forever"
-
 func parseRetention(n *yaml.Node) (int64, error) {
-	if n.Value == forever {
+	if n.Value == terms.Forever {
 		return 0, nil
 	}
 	return parseMillis(n)
@@ -126,17 +147,25 @@ func parseRetention(n *yaml.Node) (int64, error) {
 
 func retentionText(ms int64) string {
 	if ms == 0 {
-		return forever
+		return terms.Forever
 	}
 	return millisText(ms)
 }
 
 func parseDurations(n *yaml.Node) (list []int64, err error) {
 	errDurations := errors.New("must be a list of durations with units, such as [1s, 10s, 1m]")
-	if n.Kind != yaml.SequenceNode {
+	items := n.Content
+	switch {
+	case n.Value == terms.None:
+		return nil, nil
+	case n.Kind == yaml.ScalarNode: // as the flag has them
+		for text := range strings.SplitSeq(n.Value, ",") {
+			items = append(items, &yaml.Node{Value: strings.TrimSpace(text)})
+		}
+	case n.Kind != yaml.SequenceNode:
 		return nil, errDurations
 	}
-	for _, item := range n.Content {
+	for _, item := range items {
 		ms, err := parseMillis(resolve(item))
 		if err != nil {
 			return nil, errDurations
@@ -150,7 +179,11 @@ func durationsText(list []int64) string { return orNone(strings.Join(each(list, 
 
 // parseDocument reads a JSON Schema that is written in YAML, or as JSON in a string.
 func parseDocument(n *yaml.Node) ([]byte, error) {
-	if n.ShortTag() == "!!str" && json.Valid([]byte(n.Value)) {
+	const want = "must be a JSON Schema: a mapping whose keys are text, or a string of JSON"
+	if n.ShortTag() == "!!str" {
+		if err := textfile.CheckJSON([]byte(n.Value)); err != nil {
+			return nil, fmt.Errorf("%s; in the string, %w", want, err)
+		}
 		return []byte(n.Value), nil
 	}
 	if n.Kind == yaml.MappingNode {
@@ -158,7 +191,7 @@ func parseDocument(n *yaml.Node) ([]byte, error) {
 			return doc, nil
 		}
 	}
-	return nil, errors.New("must be a JSON Schema: a mapping whose keys are text, or a string of JSON")
+	return nil, errors.New(want)
 }
 
 // documentText returns a digest of a schema, which its spacing and order of keys do not affect.

@@ -11,6 +11,8 @@ import (
 	"slices"
 
 	"go.yaml.in/yaml/v4"
+
+	"narad/server/declare/terms"
 )
 
 // Limits on a file once its aliases are expanded. They keep a small file from taking much memory.
@@ -239,6 +241,9 @@ func appendJSON(dst []byte, n *yaml.Node) (_ []byte, err error) {
 	}
 
 	var v any = n.Value
+	if tag := n.ShortTag(); tag == "!!int" || tag == "!!float" {
+		n = &yaml.Node{Kind: yaml.ScalarNode, Tag: tag, Line: n.Line, Value: terms.Decimal(n.Value)}
+	}
 	if n.ShortTag() != "!!str" && !decodeScalar(n, &v) {
 		return nil, errorAt(n.Line, "invalid value")
 	}

@@ -15,6 +15,8 @@ import (
 	strictjson "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 	jsonv1 "github.com/go-json-experiment/json/v1"
+
+	"narad/internal/textfile"
 )
 
 // A history file has one JSON object on each line, whose "type" says what it is. The format is
@@ -126,7 +128,11 @@ func roomForCalls(r io.Reader) (int, error) {
 	}
 	n := 0
 	for lines := scanLines(r); lines.Scan(); { // the second pass reports any error, with its line
-		if len(lines.Bytes()) >= shortestCall && bytes.Contains(lines.Bytes(), []byte(`"outcome"`)) {
+		line := trimLine(lines.Bytes())
+		if len(line) > 0 && line[0] != '{' {
+			break // not a history, however large it is
+		}
+		if len(line) >= shortestCall && bytes.Contains(line, []byte(`"outcome"`)) {
 			n++
 		}
 	}
@@ -140,6 +146,8 @@ func scanLines(r io.Reader) *bufio.Scanner {
 	return lines
 }
 
+func trimLine(line []byte) []byte { return bytes.TrimSpace(textfile.TrimBOM(line)) }
+
 // fileParser turns lines into a History.
 type fileParser struct {
 	history *History
@@ -152,13 +160,17 @@ func (p *fileParser) parse(r io.Reader) error {
 	lines := scanLines(r)
 	for lines.Scan() {
 		p.line++
-		text := bytes.TrimSpace(lines.Bytes())
+		text := trimLine(lines.Bytes())
 		if len(text) == 0 {
 			continue
 		}
 		if err := p.parseLine(text); err != nil {
 			if lines.Err() != nil { // the line is incomplete because reading has failed
 				return lines.Err()
+			}
+			// The decoder refuses all that this does, so only a bad line needs the check.
+			if e := textfile.Check(text); e != nil {
+				err = errors.New(e.Reason)
 			}
 			return &LineError{p.line, err}
 		}

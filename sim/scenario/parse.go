@@ -14,6 +14,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/engine"
+	"narad/internal/textfile"
+	"narad/server/declare/flagtext"
+	"narad/server/declare/terms"
 	"narad/sim"
 	"narad/sim/internal/spell"
 )
@@ -43,8 +46,12 @@ func newParser(file string) *parser {
 
 // Parse parses the text of a scenario. file names it in messages.
 func Parse(file, text string) (*Scenario, error) {
+	decoded, err := textfile.Decode([]byte(text))
+	if err != nil {
+		return nil, fmt.Errorf("%s, %w", file, err)
+	}
 	p := newParser(file)
-	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
+	for i, line := range strings.Split(string(decoded), "\n") {
 		st := &Step{Line: i + 1, Count: 1}
 		st.Partition = engine.AnyPartition
 		if err := p.line(st, line); err != nil {
@@ -143,6 +150,7 @@ func (p *parser) flags(w word, st *Step, args []string) (rest []string, err erro
 	if w.kind == fault {
 		set.DurationVar(&st.Within, "within", 0, "")
 	}
+	flagtext.Adapt(set)
 	var known []string
 	set.VisitAll(func(f *pflag.Flag) { known = append(known, "--"+f.Name) })
 	for ; len(args) > 0; args = args[1:] {
@@ -242,7 +250,7 @@ func parseCount(s string) (int, error) {
 }
 
 func parseDuration(s string) (time.Duration, error) {
-	d, err := time.ParseDuration(s)
+	d, err := terms.ParseDuration(s)
 	if err != nil || d < 0 || d > maxDuration {
 		return 0, fmt.Errorf("%q is not a duration such as 300ms, 5s or 2h, up to %.0fh", s, maxDuration.Hours())
 	}

@@ -12,6 +12,8 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/server/declare/flagtext"
+	"narad/server/declare/terms"
 	"narad/sim"
 	"narad/sim/internal/spell"
 )
@@ -175,6 +177,7 @@ func topicFlags(p *parser, f *pflag.FlagSet, st *Step) {
 	f.IntVar(&s.Replicas, "replicas", 1, "copies of each message, 1 or 3")
 	f.DurationVar(&s.Visibility, "visibility", 30*time.Second, "length of a lease")
 	f.DurationVar(&s.Retention, "retention", 0, "how long messages are kept, at least 1h (default forever)")
+	flagtext.ZeroIs(f, "retention", terms.Forever)
 	f.IntVar(&s.MaxInFlight, "max-in-flight", 1024, "leases per partition")
 	f.IntVar(&s.MaxAckedAhead, "max-acked-ahead", 1024, "acks above an unacked message")
 	f.BoolVar(&s.DeleteAcked, "delete-acked", false, "free the space of acked messages")

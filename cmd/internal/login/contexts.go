@@ -1,17 +1,20 @@
 package login
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"narad/internal/textfile"
 )
 
 // ContextsFile is the name of the contexts file.
 const ContextsFile = "contexts.json"
+
+const maxContextsBytes = 1 << 20
 
 // Contexts is the content of the contexts file: saved servers by name. Passwords are stored in
 // plain text, so only the owner may read the file.
@@ -43,7 +46,7 @@ func LoadContexts(t Terminal) (Contexts, error) {
 	if err != nil {
 		return none, nil // without a directory, no context can have been saved
 	}
-	text, err := os.ReadFile(path)
+	text, err := textfile.ReadFile(path, maxContextsBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return none, nil
 	}
@@ -56,10 +59,11 @@ func LoadContexts(t Terminal) (Contexts, error) {
 	}
 
 	c := none
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&c); err != nil {
+	if err := textfile.UnmarshalJSON(text, &c); err != nil {
 		return none, fmt.Errorf("%s is corrupt: %w", path, err)
+	}
+	if c.Contexts == nil { // the file has null
+		c.Contexts = map[string]Login{}
 	}
 	return c, nil
 }

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -18,12 +19,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
+	"narad/internal/textfile"
 )
 
 // Terminal is how a program talks to its user.
 type Terminal struct {
-	// ReadLine reads one line of standard input.
-	ReadLine func() (string, error)
+	// Stdin is standard input, of which --password-stdin takes one line.
+	Stdin io.Reader
 	// AskPassword prompts for a password. It returns "" if there is nobody to ask.
 	AskPassword func(prompt string) (string, error)
 	// Note prints a warning.
@@ -115,19 +117,23 @@ func (g *Flags) Given(t Terminal) (l Login, err error) {
 	case g.flags.Changed("password"):
 		l.Password = g.password
 	case g.passwordStdin:
-		if l.Password, err = t.ReadLine(); err != nil {
+		if l.Password, err = textfile.ReadPassword(t.Stdin); err != nil {
 			return l, fmt.Errorf("--password-stdin: %w", err)
 		}
 	case l.Password == "" && os.Getenv(EnvPasswordFile) != "":
-		text, err := os.ReadFile(os.Getenv(EnvPasswordFile))
-		if err != nil {
+		if l.Password, err = readPasswordFile(os.Getenv(EnvPasswordFile)); err != nil {
 			return l, fmt.Errorf("%s: %w", EnvPasswordFile, err)
-		}
-		if l.Password = strings.TrimRight(string(text), "\r\n"); l.Password == "" {
-			return l, fmt.Errorf("%s: the file %s is empty", EnvPasswordFile, os.Getenv(EnvPasswordFile))
 		}
 	}
 	return l, nil
+}
+
+func readPasswordFile(path string) (string, error) {
+	raw, err := textfile.ReadBytes(path, textfile.MaxSecretBytes)
+	if err != nil {
+		return "", err
+	}
+	return textfile.Password(raw, "the file "+path)
 }
 
 // rejectEmpty returns an error for what an unset shell variable leaves. Taking it for a value that

@@ -108,7 +108,7 @@ func OpenLine(open *client.OpenMessage, listedAt time.Time) Line {
 }
 
 // listFields are fields of the HTTP API that "narad message ls --json" has beside those of a
-// [Line], because scripts read them. An import ignores them.
+// [Line], because scripts read them. An import stores none of them.
 type listFields struct {
 	AgeMs        int64  `json:"age_ms"`
 	DueInMs      int64  `json:"due_in_ms"`
@@ -181,6 +181,24 @@ func (l *Line) check() error {
 		if a.Value != "" && len(a.ValueBase64) > 0 {
 			return fmt.Errorf(`its attribute %.64q has both "value" and "value_base64"`, a.Name)
 		}
+	}
+	return nil
+}
+
+// A due time outside these bounds, the years 2001 and 2286, is in another unit than Unix
+// milliseconds, or is a delay.
+const earliestDueMs, latestDueMs = 1e12, 1e13
+
+// checkDue returns an error if a line that was read would not be due when its author means.
+// dueInMs is the field of that name.
+func (l *Line) checkDue(dueInMs int64) error {
+	switch {
+	case l.DueMs != 0 && (l.DueMs < earliestDueMs || l.DueMs > latestDueMs):
+		return fmt.Errorf(`its "due_ms" is %d, which is in the year %d: it must be a Unix time in milliseconds`,
+			l.DueMs, time.UnixMilli(l.DueMs).UTC().Year())
+	case dueInMs != 0 && l.DueMs == 0 && l.State != client.StateLeased:
+		// A list writes it without due_ms only for the rest of a lease.
+		return errors.New(`its "due_in_ms" does not delay it: give "due_ms", a Unix time in milliseconds`)
 	}
 	return nil
 }

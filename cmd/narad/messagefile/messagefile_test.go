@@ -137,7 +137,7 @@ func TestBadLineIsNamed(t *testing.T) {
 		`{"payload":"a","headers":{"n":1}}`:       `its field "headers/n" has a wrong type`,
 		`{"payload_base64":"?"}`:                  `its field "payload_base64" has a wrong type`,
 		`{"payload":"a","payload":"b"}`:           "it is not valid JSON",
-		`{"payload":"` + "\xff" + `"}`:            "it is not valid JSON",
+		`{"payload":"` + "\xff" + `"}`:            "at column 13, the text is not UTF-8",
 		`{"payload":"a"}{"payload":"b"}`:          "it is not valid JSON",
 		`{"payload":"a`:                           "it was cut off",
 		`"a"`:                                     "it is not a JSON object",
@@ -172,4 +172,33 @@ func FuzzReader(f *testing.F) {
 			require.Equal(t, want.Attributes, got.Attributes)
 		}
 	})
+}
+
+func TestDueTimeThatCannotBeMeant(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"due_ms":1893456000`:                     "in the year 1970",
+		`"due_ms":3600000`:                        "in the year 1970",
+		`"due_ms":-1`:                             "in the year 1969",
+		`"due_ms":1893456000000000`:               "must be a Unix time in milliseconds",
+		`"due_in_ms":3600000`:                     "does not delay it",
+		`"due_in_ms":3600000,"state":"delayed"`:   "does not delay it",
+		`"due_ms":1500000000000`:                  "",
+		`"due_in_ms":0`:                           "",
+		`"due_in_ms":30000,"state":"leased"`:      "",
+		`"due_in_ms":1000,"due_ms":1893456000000`: "",
+	} {
+		_, err := readAll(`{"payload":"x",`+fields+"}", true)
+		if want == "" {
+			require.NoError(t, err, fields)
+		} else {
+			require.ErrorContains(t, err, want, fields)
+		}
+	}
+}
+
+func TestEditorsMayAddMarksAndSpacesToAnExport(t *testing.T) {
+	file := "\ufeff" + strings.ReplaceAll(exportOf(t, nil, Line{Payload: "\ufeffa "}), "\n", " \r\n\r\n")
+	lines, err := readAll(file+file, false)
+	require.NoError(t, err)
+	require.Equal(t, []*Line{{Payload: "\ufeffa "}, {Payload: "\ufeffa "}}, lines)
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
+
+	"narad/internal/textfile"
 )
 
 // maxLineBytes has room for the largest message, of which escapes can make each byte six.
@@ -71,7 +73,9 @@ func (r *Reader) Next() (*Line, error) {
 
 // parse returns nil for a line that is not a message.
 func (r *Reader) parse(text []byte) (*Line, error) {
-	if len(bytes.TrimSpace(text)) == 0 {
+	// What an editor adds around a line is not covered by the checksum.
+	text = bytes.TrimRight(textfile.TrimBOM(text), " \t\r")
+	if len(text) == 0 {
 		return nil, nil
 	}
 	var fields struct {
@@ -84,7 +88,7 @@ func (r *Reader) parse(text []byte) (*Line, error) {
 		if errors.Is(err, io.ErrUnexpectedEOF) && r.export != nil {
 			return nil, fmt.Errorf("%w: it was cut off", ErrNotWhole)
 		}
-		return nil, explain(err)
+		return nil, explain(text, err)
 	}
 	isFraming := fields.framing != framing{}
 	switch lineErr := fields.Line.check(); {
@@ -96,6 +100,9 @@ func (r *Reader) parse(text []byte) (*Line, error) {
 		return nil, r.end(fields.Trailer)
 	case lineErr != nil:
 		return nil, lineErr
+	}
+	if err := fields.Line.checkDue(fields.DueInMs); err != nil {
+		return nil, err
 	}
 	if r.export != nil {
 		r.export.add(text)
@@ -132,12 +139,17 @@ func (r *Reader) end(want *trailer) error {
 }
 
 // explain words an error of the JSON decoder without Go's types.
-func explain(err error) error {
+func explain(line []byte, err error) error {
+	if errors.Is(err, io.ErrUnexpectedEOF) { // perhaps within a character
+		return errors.New("it was cut off, or its object is not on one line")
+	}
+	// The decoder refuses all that this does, so only a bad line needs the check.
+	if e := textfile.Check(line); e != nil {
+		return fmt.Errorf("at column %d, %s", e.Column, e.Reason)
+	}
 	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
-		if errors.Is(err, io.ErrUnexpectedEOF) {
-			return errors.New("it was cut off")
-		}
-		return fmt.Errorf("it is not valid JSON at byte %d: %w", syntax.ByteOffset+1, syntax.Err)
+		column := textfile.ErrorAt(line, syntax.ByteOffset, "").Column
+		return fmt.Errorf("it is not valid JSON at column %d: %w", column, syntax.Err)
 	}
 	semantic, ok := errors.AsType[*json.SemanticError](err)
 	if !ok {

@@ -62,11 +62,12 @@ var simulated = []string{
 }
 
 // notSimulated lists the files and imports of those packages that no simulated request needs:
-// sockets, users, schemas and topic files.
+// sockets, users, schemas and topic files. The last two only parse text for a request.
 var notSimulated = []string{
 	"server/broker/conns.go", "server/internal/httpfront/serve.go", "server/internal/httpfront/tls.go",
 	"server/internal/plainhttp", "internal/certs",
 	"server/broker/auth", "server/broker/auth/sigv4", "server/broker/schema", "server/declare",
+	"internal/textfile", "server/declare/terms",
 }
 
 // requestImports are allowed under server, whose handlers need their types. bannedNames has what

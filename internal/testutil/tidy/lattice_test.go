@@ -52,7 +52,8 @@ engine/internal/partition < engine # it runs inside the simulator: no socket, no
 segment < cluster/transport/wire # peer messages are fuzzed without an environment
 env, cluster/transport/wire < cluster/transport/rpc # it uses no socket, so the simulator runs it
 NONE < internal/rawsock # two system calls
-NONE < internal/certs # any TLS listener or dialler can reload its files
+NONE < internal/textfile # every program reads text by the same rules
+internal/textfile < internal/certs # any TLS listener or dialler can reload its files
 env, internal/rawsock, internal/certs < cluster/transport/tcp # the simulator replaces only this layer of the transport
 wal, cluster/transport/rpc < cluster/group # its entries are opaque, so it knows neither the engine nor the metastore
 engine, cluster/transport/rpc < cluster/consume, cluster/fanout # they need only the engine and RPCs
@@ -69,11 +70,12 @@ server/broker < server/broker/brokertest # a conformance suite depends on no fro
 server/broker, internal/certs, server/internal/plainhttp < server/internal/httpfront # every HTTP front has the same listener and limits
 internal/metastore < server/declare/terms # the CLI and declared topics share its words
 engine < server/internal/sqsqueue # a queue is a topic, whichever protocol creates it
-server/broker, server/internal/sqsqueue, server/declare/terms < server/declare # a request and a starting node apply a file alike
+server/declare/terms < server/declare/flagtext # all programs read their flags alike
+server/broker, server/internal/sqsqueue, server/declare/terms, internal/textfile < server/declare # a request and a starting node apply a file alike
 server/internal/httpfront, internal/frames, server/declare < server # production links no simulator
 server/internal/httpfront, server/internal/sqsqueue < server/sqs # fronts share the broker, not each other's code
 NONE < server/conformance # black-box tests share no code with the server
-internal/frames < client # it shares only a format with the server
+internal/frames, internal/textfile < client # it shares only formats with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
 cluster < cluster/health # the CLI, the console and the log share its words
 cluster/node, cluster/health < server/observe/eventlog # it words events, and counts nothing
@@ -82,7 +84,7 @@ server/observe/metrics, internal/webstyle, cluster/health < server/observe/conso
 server/observe/metrics < server/observe/tracing # only it links the trace exporter
 server/observe/eventlog, server/observe/console, server/observe/tracing < server/observe # it only connects them
 NONE < internal/version # all binaries report their build in the same way
-NONE < server/config # configuration is validated before anything starts
+internal/textfile, server/declare/terms < server/config # configuration is validated before anything starts
 engine/topicdir < server/offline/inspect # it reads files without running a broker
 server/offline/inspect < server/offline/repair # inspect itself changes nothing
 engine, cluster/group < server/offline/salvage # it only reads their formats, and does not know where the messages go
@@ -91,7 +93,7 @@ NONE < sim/systemtest # it has only tests, so no binary links the simulator thro
 client < cmd/narad/worker # it has no lease logic of its own
 client < cmd/internal/login # both programs that reach a server take the same settings
 client < cmd/narad/messagefile # a file holds what any client can list and produce
-cmd/internal/login, cmd/narad/messagefile, cmd/narad/worker, server/offline/repair, server/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
+cmd/internal/login, cmd/narad/messagefile, cmd/narad/worker, server/offline/repair, server/daemon, server/declare/flagtext, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them
@@ -100,8 +102,8 @@ env, sim/disk, sim/point, sim/internal/spell < sim # the kernel knows no engine,
 sim < sim/shrink # the kernel's tools know no engine
 internal/metastore, sim < sim/quorum # the Raft model knows no engine
 cluster/node, sim/quorum < sim/simcluster # a test cluster includes no checker
-NONE < sim/history # it judges any deployment, so it knows neither the engine nor the simulator
-engine, sim, sim/history < sim/scenario # the language runs nothing
+internal/textfile < sim/history # it judges any deployment, so it knows neither the engine nor the simulator
+engine, sim, sim/history, server/declare/flagtext < sim/scenario # the language runs nothing
 NONE < sim/model # the reference queue shares no code with the real one
 cluster/node, sim, sim/model, sim/history < sim/check # checkers see the engine through its events and its disk
 server, server/sqs, sim, sim/model < sim/fronts # it translates calls, whichever workload makes them
@@ -126,7 +128,7 @@ engine, bench/report, bench/internal/tap, internal/testutil/testcluster < bench/
 bench/load < bench # it measures the engine without HTTP
 bench/load, client < bench/compare # it treats every server as a black box
 NONE < bench/volume # it is a disk for any system
-bench, bench/compare, bench/volume, internal/version < cmd/narad-bench # it shares no code with the server that it starts
+bench, bench/compare, bench/volume, server/declare/flagtext, internal/version < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
 NONE < server/sqs/clienttest # it has only tests, which treat the server as a black box
 NONE < server/compattest # it has only tests
@@ -148,6 +150,7 @@ server/broker/schema # net/url decodes references; nothing is opened
 cluster/metaraft # bbolt files and sockets
 server/broker/auth/sigv4 # reads the headers of requests; nothing is opened
 internal/certs # reads PEM files
+internal/textfile # reads the files that users name
 internal/rawsock # reads and writes sockets
 cluster/remote/https, cluster/transport/tcp # sockets to other clusters and nodes
 cmd # flags, signals, sockets

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,8 +14,20 @@ import (
 	"narad/internal/metastore"
 )
 
-// None is the value that removes a limit.
-const None = "none"
+// Words that stand for a value of 0.
+const (
+	None    = "none"    // removes a limit, a list or a link
+	Forever = "forever" // as a retention
+)
+
+// IsNoLimit reports whether text is [None], or one of the other ways in which help texts and pages
+// say that.
+func IsNoLimit(text string) bool { return text == None || text == "unlimited" || text == "no limit" }
+
+var leadingZeros = regexp.MustCompile(`^([+-]?)0[0_]*(\d)`)
+
+// Decimal removes the leading zeros of a number, for parsers that would take it for octal.
+func Decimal(number string) string { return leadingZeros.ReplaceAllString(number, "$1$2") }
 
 // The API removes a limit that is set to 0, but someone who writes 0 may mean the opposite.
 var errZero = errors.New(`cannot be 0: "none" removes the limit, and "narad topic pause" stops deliveries`)
@@ -23,7 +36,7 @@ var errZero = errors.New(`cannot be 0: "none" removes the limit, and "narad topi
 // its error continues a sentence that begins with the name of the setting.
 func ParseConcurrency(text string) (int, error) {
 	switch n, err := strconv.Atoi(text); {
-	case text == None:
+	case IsNoLimit(text):
 		return 0, nil
 	case err == nil && n == 0:
 		return 0, errZero
@@ -46,6 +59,9 @@ func ParseRate(text string) (metastore.Rate, error) {
 	if count, _, _ := strings.Cut(text, "/"); count == "0" {
 		return metastore.Rate{}, errZero
 	}
+	if IsNoLimit(text) {
+		return metastore.Rate{}, nil
+	}
 	if text == "" { // an unset variable must not remove a limit
 		text = "?"
 	}
@@ -61,7 +77,7 @@ func ParseWeights(text string) (map[string]int, error) {
 	for pair := range strings.SplitSeq(text, ",") {
 		at := strings.LastIndexByte(pair, '=')
 		key := strings.TrimSpace(pair[:max(at, 0)])
-		weight, err := strconv.Atoi(pair[at+1:])
+		weight, err := strconv.Atoi(strings.TrimSpace(pair[at+1:]))
 		if err != nil || key == "" || !utf8.ValidString(key) || byKey[key] != 0 {
 			return nil, metastore.ErrWeights
 		}

@@ -15,15 +15,21 @@ var errSize = errors.New("must be at least 1MiB, such as 500MiB or 20GiB, or non
 
 // ParseSize reads a topic's size limit, such as "20GiB" or "500MB", or [None] as 0.
 func ParseSize(text string) (bytes int64, err error) {
-	if text == None {
+	if IsNoLimit(text) {
 		return 0, nil
 	}
-	// The library drops commas, and so would read "1,5GiB" as 15 GiB.
-	n, err := humanize.ParseBytes(text)
-	if err != nil || n < metastore.LowestMaxSize || n > math.MaxInt64 || strings.Contains(text, ",") {
+	n, ok := ParseBytes(text)
+	if !ok || n < metastore.LowestMaxSize {
 		return 0, errSize
 	}
-	return int64(n), nil
+	return n, nil
+}
+
+// ParseBytes reads any size, such as "4096", "500MB" or "1.2 GiB".
+func ParseBytes(text string) (bytes int64, ok bool) {
+	// The library drops commas, and so would read "1,5GiB" as 15 GiB.
+	n, err := humanize.ParseBytes(text)
+	return int64(n), err == nil && n <= math.MaxInt64 && !strings.Contains(text, ",")
 }
 
 // Size is the inverse of [ParseSize]. It uses the largest unit that is exact.
