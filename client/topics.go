@@ -182,6 +182,8 @@ type Topic struct {
 	Consumers      int              `json:"waiting_consumers,omitempty"`
 	PartitionStats []PartitionStats `json:"partition_stats,omitempty"`
 	Partial        bool             `json:"partial,omitempty"` // some partitions are unavailable
+	// Problems is the server's verdict, severe ones first. Only [Client.Topic] sets it.
+	Problems []Problem `json:"problems,omitempty"`
 	// Delayed, Retrying and Dying are the sums of the fields of [Backlog] over PartitionStats.
 	Delayed  int64 `json:"delayed_messages,omitempty"`
 	Retrying int64 `json:"retrying_messages,omitempty"`
@@ -190,6 +192,14 @@ type Topic struct {
 
 // Expires reports whether the retention removes messages that are still open.
 func (t Topic) Expires() bool { return t.RetentionMs > 0 && (t.Expire || !t.Tracked) }
+
+// Problem is something wrong with a topic.
+type Problem struct {
+	Kind   string `json:"kind"` // such as "full" or "no_consumers"; later releases may add kinds
+	Severe bool   `json:"severe,omitempty"`
+	Text   string `json:"text"`             // for people
+	Remedy string `json:"remedy,omitempty"` // likewise
+}
 
 // PartitionStats describes one partition.
 type PartitionStats struct {

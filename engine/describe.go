@@ -39,6 +39,9 @@ func (e *core) Describe(name string) (private.TopicView, error) {
 		Placed:     t.placed.Load(),
 		Partitions: make([]private.PartitionView, len(parts)),
 	}
+	if v.Topic.MaxSizeBytes > 0 {
+		v.EstimatedBytes = t.size.estimate()
+	}
 	if err := t.whyRefused(); err != nil {
 		v.Refused = err.Error()
 	}

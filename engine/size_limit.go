@@ -61,6 +61,11 @@ type sizeGauge struct {
 
 const thisNode = ""
 
+func (g *sizeGauge) estimate() int64 {
+	// Bytes move from each of these counters to the next, so this order misses none.
+	return g.storing.Load() + g.admitted.Load() + g.measured.Load()
+}
+
 // backlogMark stands for some of a topic's records in the WAL, until the dispatcher has read them.
 type backlogMark struct {
 	end   uint64 // the sequence number after the last of them
@@ -81,8 +86,7 @@ func (t *topic) admitBySize(messages []Message) (admission, error) {
 		return admission{}, nil
 	}
 	t.engine.sizes.watch(t)
-	// Bytes move from each of these counters to the next, so this order misses none.
-	if size := g.storing.Load() + g.admitted.Load() + g.measured.Load(); size >= settings.MaxSizeBytes {
+	if size := g.estimate(); size >= settings.MaxSizeBytes {
 		return admission{}, topicFullError(settings, size)
 	}
 	a := admission{topic: t}

@@ -6,6 +6,8 @@ import (
 	"net/http"
 
 	"narad/cluster"
+	"narad/cluster/health"
+	"narad/engine"
 	"narad/engine/private"
 	"narad/internal/base"
 	"narad/internal/metastore"
@@ -42,6 +44,7 @@ type describedBody struct {
 	PartitionStats []partitionBody  `json:"partition_stats"`
 	Partial        bool             `json:"partial,omitempty"` // some partitions could not be read
 	Consumers      int              `json:"waiting_consumers"` // consumers parked in a long poll
+	Problems       health.Verdict   `json:"problems,omitempty"`
 	*retriesBody                    // summed over PartitionStats; nil unless the topic is tracked
 }
 
@@ -130,13 +133,20 @@ func (s *Server) getTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	view, err := x.call.DescribeTopic(x.topic, partition)
+	var view cluster.TopicStats
+	var verdict health.Verdict
+	if partition == engine.AnyPartition {
+		view, verdict, err = x.call.JudgeTopic(x.topic)
+	} else {
+		view, err = x.call.DescribeTopic(x.topic, partition)
+	}
 	if err != nil {
 		return err
 	}
 
 	body := describedBody{topicBody: x.topicBodyOf(&view.Topic), Consumers: view.Waiting}
 	body.Tags = view.Topic.Tags
+	body.Problems = verdict
 	if view.Topic.Tracked {
 		body.retriesBody = &retriesBody{}
 	}

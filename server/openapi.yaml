@@ -1406,10 +1406,19 @@ components:
             schema: {$ref: "#/components/schemas/JSON"}
             partition_stats: {type: array, items: {$ref: "#/components/schemas/Partition"}}
             partial: {type: boolean, description: Some partitions are unavailable.}
+            problems: {type: array, items: {$ref: "#/components/schemas/Problem"}, description: "The verdict on the topic, severe problems first. Absent if it is healthy, and with `partition`."}
             waiting_consumers: {type: integer, description: "Consumes that are waiting for a message."}
             delayed_messages: {type: integer, format: int64}
             retrying_messages: {type: integer, format: int64}
             dying_messages: {type: integer, format: int64}
+    Problem:
+      type: object
+      required: [kind, text]
+      properties:
+        kind: {type: string, description: "Such as `full` or `no_consumers`. Later releases may add kinds."}
+        severe: {type: boolean}
+        text: {type: string, description: For people.}
+        remedy: {type: string, description: For people.}
     Partition:
       type: object
       required: [index, status, owner_node, segments, size_bytes, oldest_offset, next_offset, high_watermark]

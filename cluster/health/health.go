@@ -216,7 +216,7 @@ func (c Cluster) Problems() (all Problems) {
 		}
 	}
 	all = append(all, c.stoppedTopics()...)
-	all = append(all, c.stalledPartitions()...)
+	all = append(all, c.stuckTopics(true)...)
 	all = append(all, c.groupProblems()...)
 	found, _ := c.ScrubFindings()
 	all = append(all, found...)
@@ -347,7 +347,7 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 // Notices returns a sentence for each condition that may need an operator, but that a healthy
 // cluster can have.
 func (c Cluster) Notices() (all Problems) {
-	all = append(c.Skipped(), c.longOpenJobs()...)
+	all = append(c.Skipped(), c.stuckTopics(false)...)
 	for _, m := range c.Members {
 		var own Problems
 		for _, r := range m.Blocked {

@@ -31,14 +31,14 @@ func TestProblems(t *testing.T) {
 				c.Status.StuckMessages = []cluster.StuckMessage{{Topic: "t", Partition: 2, Offset: 7, Stalls: true, Seconds: 130}}
 				c.Status.Limits = []cluster.ReachedLimit{{Name: LimitAckedAhead, Topic: "t"}}
 			}, "alive",
-			Problems{{Severe: true, Topic: "t", Text: "Partition 2 of t has been stalled for 2 minutes at its acked-ahead " +
-				`limit, waiting for the ack of message 7. "narad topic edit t --tracked" removes the limit.`}}, nil},
+			Problems{{Severe: true, Topic: "t", Text: "t: partition 2 has been stalled for 2 minutes at its acked-ahead " +
+				`limit, waiting for the ack of message 7; "narad topic edit t --tracked" removes the limit.`}}, nil},
 		"a job that never finishes": {
 			func(_, c *cluster.MemberView) {
 				c.Status.StuckMessages = []cluster.StuckMessage{{Topic: "t", Partition: 2, Offset: 7, Seconds: 3 * 86400}}
 			}, "alive", nil,
-			Problems{{Topic: "t", Text: "A job of t has been failing or put off for 3 days, and stays until it is " +
-				`acked or removed: message 7 in "narad message ls t --partition 2".`}}},
+			Problems{{Severe: true, Topic: "t", Text: "t: a job has been failing or put off for 3 days; fix its worker " +
+				`or remove it: message 7 in "narad message ls t --partition 2".`}}},
 		"broken link": {func(a, _ *cluster.MemberView) { a.BrokenLinks = toC }, "alive",
 			Problems{{Severe: true, Node: "a", Text: "a cannot reach c: timeout."}}, nil},
 		"a node that is down is reported once": {

@@ -108,6 +108,11 @@ func (c Cluster) membersWithoutScrub() (ids []string) {
 	return ids
 }
 
+// costsMessages reports whether damage has hit open messages, and no copy can repair it.
+func costsMessages(s private.ScrubState) bool {
+	return s == private.ScrubLost || s == private.ScrubNoIntactCopy
+}
+
 func describeFindings(
 	node string, findings []cluster.ScrubFinding, outcomes map[private.ScrubState]string,
 ) (all Problems) {
@@ -119,8 +124,7 @@ func describeFindings(
 		}
 		text := fmt.Sprintf("A scrub found damage in partition %d of %s on %s: %s. %s.",
 			f.Partition, f.Topic, node, f.Detail, outcomes[f.State])
-		severe := f.State == private.ScrubLost || f.State == private.ScrubNoIntactCopy
-		all = append(all, Problem{Severe: severe, Topic: f.Topic, Text: text})
+		all = append(all, Problem{Severe: costsMessages(f.State), Topic: f.Topic, Text: text})
 	}
 	return all
 }

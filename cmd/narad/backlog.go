@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/cluster"
 	"narad/cluster/health"
+	"narad/engine/private"
 )
 
 // backlog counts the unsettled messages of one or more partitions.
@@ -95,103 +95,43 @@ func (t backlogTable) row(first any, b *backlog, rest ...any) {
 	t.table.row(append(cells, rest...)...)
 }
 
-// manyRetrying is how many failed messages earn a note. A few retries are routine.
-const manyRetrying = 10
-
-// noteOn explains why a topic has a backlog, and which copies it lacks. It may return "".
+// noteOn returns the server's verdict on a topic in one line, or "" if it is healthy.
 func noteOn(t client.Topic) string {
-	expiring := slices.ContainsFunc(t.PartitionStats, func(p client.PartitionStats) bool { return p.PausedExpiring })
-	var notes []string
-	if isFull(t) {
-		notes = append(notes, health.Full)
+	var texts []string
+	for _, p := range t.Problems {
+		texts = append(texts, p.Text)
 	}
-	if t.DeliveryPaused {
-		return strings.Join(append(notes, health.PausedNote(expiring)), "; ")
-	}
-
-	var reasons []string
-	for _, p := range t.PartitionStats {
-		reasons = append(reasons, whyBlocked(t, p))
-	}
-	notes = append(notes, health.PartitionNotes(reasons)...)
-
-	if expiring {
-		notes = append(notes, health.LimitedExpiring)
-	}
-	b := backlogOf(t)
-	if b.Retrying >= manyRetrying {
-		notes = append(notes, fmt.Sprintf("%d jobs have failed", b.Retrying))
-	}
-	all := health.Backlog{
-		Waiting:   b.Waiting,
-		Leased:    int(b.Leased),
-		Age:       millis(b.OldestMs),
-		Consumers: t.Consumers,
-		Limited:   waitingFor(t) != "",
-	}
-	needsConsumers := func(p client.PartitionStats) bool { return p.Backlog != nil && !p.FanoutOnly }
-	if all.Idle() && slices.ContainsFunc(t.PartitionStats, needsConsumers) {
-		notes = append(notes, health.NoConsumers)
-	}
-	var missing []string
-	for _, p := range t.PartitionStats {
-		if p.Replication != nil {
-			missing = append(missing, p.Replication.Missing...)
-		}
-	}
-	if len(missing) > 0 {
-		notes = append(notes, health.MissingCopies(missing))
-	}
-	return strings.Join(notes, "; ")
+	return strings.Join(texts, "; ")
 }
 
-// whyBlocked explains why a partition is blocked: it has failed, or it has reached the topic's
-// in-flight or acked-ahead limit.
+// remediesFor returns the different remedies in that verdict.
+func remediesFor(t client.Topic) (remedies []string) {
+	for _, p := range t.Problems {
+		if p.Remedy != "" && !slices.Contains(remedies, p.Remedy) {
+			remedies = append(remedies, p.Remedy)
+		}
+	}
+	return remedies
+}
+
+// whyBlocked names the limit that a partition has reached, or returns "".
 func whyBlocked(t client.Topic, p client.PartitionStats) string {
-	if p.Spilled > 0 {
-		return fmt.Sprintf("unavailable (%d spilled)", p.Spilled)
-	}
-	return healthOf(p).Blocked(limitsOf(t))
-}
-
-// remedyFor says what to change about a blocked topic, or returns "".
-func remedyFor(t client.Topic) string {
-	capped := func(p client.PartitionStats) bool { return healthOf(p).AheadCapped(limitsOf(t)) }
-	if slices.ContainsFunc(t.PartitionStats, capped) {
-		return health.AheadRemedy(t.Name)
-	}
-	for _, p := range t.PartitionStats {
-		if limit := healthOf(p).AtLimit; limit != "" {
-			return health.Remedy(cluster.ReachedLimit{Name: limit, Topic: t.Name})
-		}
-	}
-	return ""
-}
-
-// healthOf returns what decides whether a partition is blocked, or zero if that is unknown.
-func healthOf(p client.PartitionStats) health.Backlog {
-	if p.Backlog == nil {
-		return health.Backlog{}
-	}
+	b := orZero(p.Backlog)
 	return health.Backlog{
-		Waiting:    p.Waiting,
-		Leased:     p.Leased,
-		AckedAhead: p.AckedAhead,
-		First:      p.FirstUnconsumed,
-		AtLimit:    p.AtLimit,
-		Limited:    p.WaitingFor != "",
-	}
-}
-
-func limitsOf(t client.Topic) health.Limits {
-	return health.Limits{Tracked: t.Tracked, InFlight: t.MaxInFlight, AckedAhead: t.MaxAckedAhead}
+		Waiting:    b.Waiting,
+		Leased:     b.Leased,
+		AckedAhead: b.AckedAhead,
+		First:      b.FirstUnconsumed,
+		AtLimit:    b.AtLimit,
+		WaitingFor: private.Limit(b.WaitingFor),
+	}.Blocked(health.Limits{Tracked: t.Tracked, InFlight: t.MaxInFlight, AckedAhead: t.MaxAckedAhead})
 }
 
 // partitionState returns "ok", "degraded", "blocked" or "unavailable", with the reason.
 func partitionState(t client.Topic, p client.PartitionStats) string {
 	switch why := whyBlocked(t, p); {
 	case p.Spilled > 0:
-		return why
+		return fmt.Sprintf("unavailable (%d spilled)", p.Spilled)
 	case p.Status != "ok":
 		if reason := health.WhyUnavailable[p.Liveness]; reason != "" {
 			return "unavailable: " + reason

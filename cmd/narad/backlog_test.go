@@ -91,22 +91,6 @@ func TestDelayedCountsAcrossNodes(t *testing.T) {
 	}
 }
 
-func TestNotes(t *testing.T) {
-	stuck := client.PartitionStats{Status: "ok", Backlog: &client.Backlog{Waiting: 5, Leased: 2, AckedAhead: 9, FirstUnconsumed: 17}}
-	idle := client.PartitionStats{Status: "ok", Backlog: &client.Backlog{Waiting: 5, OldestAgeMs: 60_000}}
-	fresh := client.PartitionStats{Status: "ok", Backlog: &client.Backlog{Waiting: 5, OldestAgeMs: 1000}}
-	for want, topic := range map[string]client.Topic{
-		"partition 0 is at its acked-ahead limit (9), waiting for the ack of message 17": {MaxAckedAhead: 9, PartitionStats: []client.PartitionStats{stuck}},
-		"partition 0 is at its in-flight limit (2)":                                      {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck}},
-		"partition 0 is unavailable (3 spilled)":                                         {PartitionStats: []client.PartitionStats{{Status: "owner_unavailable", Spilled: 3}}},
-		"no consumers":                                                                   {PartitionStats: []client.PartitionStats{idle}},
-		"":                                                                               {PartitionStats: []client.PartitionStats{fresh, {Status: "owner_unavailable"}}},
-		"partition 0 is at its in-flight limit (2); 2 more partitions are blocked": {MaxInFlight: 2, PartitionStats: []client.PartitionStats{stuck, stuck, stuck}},
-	} {
-		require.Equal(t, want, noteOn(topic))
-	}
-}
-
 func TestAgeText(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		time.Millisecond: "1s", 90 * time.Second: "90s", 5 * time.Minute: "5m", 3 * time.Hour: "3h", 100 * time.Hour: "4d",
@@ -132,17 +116,4 @@ func TestStateWords(t *testing.T) {
 	out := narad("", "-s", r.url, "cluster", "members").stdout
 	require.Contains(t, r.last(), "detail=true")
 	require.Regexp(t, `(?s)alive  .*silent, no heartbeat for 12s .*dead, no heartbeat for 5m, draining `, out)
-}
-
-func TestParentWithoutConsumersHasNoNote(t *testing.T) {
-	p := client.PartitionStats{FanoutOnly: true, Backlog: &client.Backlog{Waiting: 5, OldestAgeMs: 60_000}}
-	require.Empty(t, noteOn(client.Topic{PartitionStats: []client.PartitionStats{p}}))
-}
-
-func TestNoteOnFailedJobs(t *testing.T) {
-	for retrying, want := range map[int64]string{1: "", 30: "30 jobs have failed"} {
-		b := &client.Backlog{Delayed: retrying, Retrying: retrying}
-		stats := []client.PartitionStats{{Status: "ok", Backlog: b}}
-		require.Equal(t, want, noteOn(client.Topic{PartitionStats: stats}))
-	}
 }

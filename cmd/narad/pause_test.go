@@ -23,9 +23,6 @@ func TestPauseCommand(t *testing.T) {
 	// A flag for children shows that the child's name was forgotten.
 	require.Equal(t, exitUsage, narad("", s, "topic", "pause", "orders", "--reason=x").status)
 	require.Equal(t, exitUsage, narad("", s, "topic", "resume", "orders", "--accept-target").status)
-
-	expiring := []client.PartitionStats{{}, {PausedExpiring: true}}
-	require.Contains(t, noteOn(client.Topic{DeliveryPaused: true, PartitionStats: expiring}), "retention")
 }
 
 // PAU-02

@@ -22,7 +22,7 @@ type topicReport struct {
 	Topic       string   `json:"topic"`
 	backlog              // summed over all partitions
 	Consumers   int      `json:"waiting_consumers"`
-	Note        string   `json:"note,omitempty"` // the reason for the backlog, if known
+	Note        string   `json:"note,omitempty"` // the texts of its problems
 	Partitions  int      `json:"partitions"`
 	Unavailable int      `json:"unavailable_partitions,omitempty"`
 	Messages    int64    `json:"messages"` // all stored messages, settled or not
@@ -41,7 +41,7 @@ const reportLong = `Print a line for each topic:
   OLDEST     age of the oldest unacked message; if tracked, how long the first has been due
   CONSUMERS  consume requests currently waiting for a message
   MESSAGES   all stored messages, including acked ones
-  NOTE       reason for the backlog, if known`
+  NOTE       the topic's problems, as in the console and the alerts`
 
 func (a *app) serverReportCommand() *cobra.Command {
 	var asJSON bool
@@ -87,6 +87,20 @@ func (a *app) report(ctx context.Context, c *client.Client) ([]topicReport, erro
 		}
 	}
 	return out, nil
+}
+
+// notesOn returns the notes of those topics that have one, by name.
+func (a *app) notesOn(ctx context.Context, c *client.Client, topics []client.Topic) map[string]string {
+	notes := map[string]string{}
+	lines, errs := a.reportEach(ctx, c, topics)
+	for i, t := range topics {
+		if err := errs[i]; err != nil && !errors.Is(err, client.ErrNotFound) {
+			notes[t.Name] = "state unknown: " + err.Error()
+		} else if lines[i].Note != "" {
+			notes[t.Name] = lines[i].Note
+		}
+	}
+	return notes
 }
 
 // reportEach describes the topics concurrently. It returns a line or an error for each.

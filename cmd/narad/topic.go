@@ -354,20 +354,20 @@ func (a *app) topicListCommand() *cobra.Command {
 			if asJSON {
 				return a.printJSON(append([]client.Topic{}, topics...)) // [] rather than null
 			}
-			return a.printTopics(topics)
+			return a.printTopics(topics, a.notesOn(cmd.Context(), c, topics))
 		},
 	}
 	jsonFlag(cmd, &asJSON)
 	return cmd
 }
 
-func (a *app) printTopics(topics []client.Topic) error {
+func (a *app) printTopics(topics []client.Topic, notes map[string]string) error {
 	columns := []string{"TOPIC", "PARTS", "RETENTION", "VISIBILITY"}
 	replicated := slices.ContainsFunc(topics, func(t client.Topic) bool { return t.Replicas > 1 })
 	if replicated {
 		columns = append(columns, "REPLICAS")
 	}
-	if slices.ContainsFunc(topics, func(t client.Topic) bool { return t.DeliveryPaused }) {
+	if len(notes) > 0 {
 		columns = append(columns, "NOTE")
 	}
 	w := a.table(columns...)
@@ -376,8 +376,8 @@ func (a *app) printTopics(topics []client.Topic) error {
 		if replicated {
 			row = append(row, max(t.Replicas, 1))
 		}
-		if t.DeliveryPaused {
-			row = append(row, "paused")
+		if note := notes[t.Name]; note != "" {
+			row = append(row, note)
 		}
 		w.row(row...)
 	}
@@ -492,7 +492,7 @@ func addBacklogRows(w table, t client.Topic) {
 	if note := noteOn(t); note != "" {
 		w.row("note", note)
 	}
-	if remedy := remedyFor(t); remedy != "" {
+	for _, remedy := range remediesFor(t) {
 		w.row("remedy", remedy)
 	}
 }

@@ -15,8 +15,6 @@ func storedBytes(t client.Topic) (bytes int64) {
 	return bytes
 }
 
-func isFull(t client.Topic) bool { return t.MaxSizeBytes > 0 && storedBytes(t) >= t.MaxSizeBytes }
-
 // addSizeRow adds the size limit, if there is one, to the output of "topic info".
 func addSizeRow(w table, t client.Topic) {
 	if t.MaxSizeBytes == 0 {

@@ -17,6 +17,9 @@ type TopicView struct {
 	Placed     bool
 	Refused    string // why the whole topic cannot be served, or empty
 	Partitions []PartitionView
+	// EstimatedBytes is the size in the whole cluster that this node compares with the topic's size
+	// limit. It is 0 without a limit.
+	EstimatedBytes int64 `json:",omitzero"`
 }
 
 // PartitionView is the in-memory state of a partition.

@@ -78,5 +78,6 @@ type Topics interface {
 	DeleteTopic(name string, guards ...metastore.Guard) error
 	PurgeTopic(name string, guards ...metastore.Guard) (metastore.Topic, error)
 	TopicStats(topic string, partition int32) (cluster.TopicStats, error)
+	Examine(topic string) (cluster.TopicStats, error)
 	RetentionStats(topic string, retentionMs int64) (cluster.TopicStats, error)
 }

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"narad/cluster"
+	"narad/cluster/health"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/internal/metastore"
@@ -58,6 +59,21 @@ func (c *Call) localDurableTopic(a auth.Action, name string) (_ metastore.Topic,
 // DescribeTopic returns the statistics of one partition of a topic, or of all for
 // engine.AnyPartition. It reserves memory for a response that includes the latest schema.
 func (c *Call) DescribeTopic(name string, partition int32) (cluster.TopicStats, error) {
+	return c.describe(name, func(topic string) (cluster.TopicStats, error) {
+		return c.b.queue.TopicStats(topic, partition)
+	})
+}
+
+// JudgeTopic is like [Call.DescribeTopic] for all partitions, and adds the verdict on the topic.
+func (c *Call) JudgeTopic(name string) (cluster.TopicStats, health.Verdict, error) {
+	stats, err := c.describe(name, c.b.queue.Examine)
+	if err != nil {
+		return stats, nil, err
+	}
+	return stats, health.TopicOf(&stats, c.b.state()).Verdict(), nil
+}
+
+func (c *Call) describe(name string, ask func(string) (cluster.TopicStats, error)) (cluster.TopicStats, error) {
 	t, err := c.ReadTopic(name)
 	if err != nil {
 		return cluster.TopicStats{}, err
@@ -67,7 +83,7 @@ func (c *Call) DescribeTopic(name string, partition int32) (cluster.TopicStats, 
 	if err := c.ReserveRead(size); err != nil {
 		return cluster.TopicStats{}, err
 	}
-	stats, err := c.b.queue.TopicStats(name, partition)
+	stats, err := ask(name)
 	if !c.mayIn(c.b.state(), auth.Consume, name) { // a key is part of its message
 		for i := range stats.Partitions {
 			stats.Partitions[i].Blockers = private.WithoutKeys(stats.Partitions[i].Blockers)

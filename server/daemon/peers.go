@@ -149,6 +149,7 @@ func (n *daemon) nodeOptions() node.Options {
 	o.Degraded = n.degraded
 	o.Limits = n.observer.Limits
 	o.StuckMessages = n.observer.Metrics.Stuck
+	o.Signs = n.observer.Console.Signs
 	o.Listener = n.observer.ListenCluster
 	o.Release = n.version
 

@@ -77,24 +77,14 @@ func (l *limits) noteTopics(topics []private.TopicView) {
 
 // limitOf returns the name of the limit that holds back a partition's messages, or "".
 func limitOf(t *private.TopicView, p *private.PartitionView) string {
-	if p.Elsewhere || !p.LogKnown || !p.ConsumerKnown {
+	if p.Elsewhere {
 		return ""
 	}
-	stats := cluster.PartitionStats{PartitionView: *p}
-	b := health.Backlog{
-		Waiting: stats.Unsettled() - int64(p.Leases), Leased: p.Leases, AckedAhead: p.AckedAhead,
-		Limited: p.WaitingFor != "",
-	}
-	caps := health.LimitsOf(&t.Topic)
-	switch {
-	case b.AheadCapped(caps):
-		return health.LimitAckedAhead
-	case b.InFlightCapped(caps):
-		return health.LimitInFlight
-	case p.Dying >= ledger.DyingLimit:
+	limit := health.BacklogOf(p).Limit(health.LimitsOf(&t.Topic))
+	if limit == "" && p.Dying >= ledger.DyingLimit {
 		return health.LimitDying
 	}
-	return p.AtLimit
+	return limit
 }
 
 func isRecent(at time.Time) bool { return time.Since(at) < limitWindow }

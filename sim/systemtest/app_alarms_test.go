@@ -161,7 +161,7 @@ type consoleData struct {
 	Problems health.Problems
 	Topic    struct {
 		Retrying, Delayed int
-		Notes             health.Problems
+		Notes             health.Verdict
 	}
 }
 
@@ -226,6 +226,13 @@ func (w *alarmWatch) checkTopics() {
 		shown := must(w.any().console(t.Name)).Topic
 		if marked := len(shown.Notes) > 0; marked != t.fails() && !t.abandoned {
 			w.report(t.Name, "the console's notes are %v", shown.Notes)
+		}
+		described := must(w.producer.client.Topic(context.Background(), t.Name)).Problems
+		// Each node exports the whole verdict.
+		exported := gauge("narad_topic_problem")
+		if len(described) != len(shown.Notes) || (exported > 0) != (len(shown.Notes) > 0) {
+			w.report(t.Name, "the console has %v, the API %v, and the nodes export %d problems",
+				shown.Notes, described, exported)
 		}
 		want := [2]int{t.retrying, t.delayed}
 		inConsole := [2]int{shown.Retrying, shown.Delayed}

@@ -10,7 +10,7 @@ var (
 	OpStats     = newOp(4, "survey")    // StatsRequest → Report
 	OpState     = newOp(5, "state")     // StateRequest → State
 	OpLinks     = newOp(6, "links")     // nothing → Report
-	OpConsole   = newOp(9, "console")   // nothing → Report; only the daemon serves it
+	OpConsole   = newOp(9, "console")   // Report → Report; only the daemon serves it
 )
 
 // Heartbeat shows the leader that a member is alive. It carries no time (TOK-35).

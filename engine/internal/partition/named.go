@@ -292,10 +292,12 @@ func (a *namedAction) apply(offset int64, now env.Instant) (inflight.Nonce, erro
 	return a.applyToEntry(l, offset, now)
 }
 
-// reportDeleted reports a deletion as an ack. It passes no effect, so the ack is not counted as
-// waiting for the committer: the action responds only once it is saved.
+// reportDeleted reports a deletion as an ack without a nonce. It passes no effect, because the
+// action responds only once it is saved. Counters get nothing: no consumer has finished the job.
 func (a *namedAction) reportDeleted(offset int64, now env.Instant) {
-	a.p.reportDeleted(private.Receipt{Partition: a.p.index, Offset: offset}, 0, now)
+	if a.p.shared.opts.Counters == nil {
+		a.p.reportDeleted(private.Receipt{Partition: a.p.index, Offset: offset}, 0, now)
+	}
 }
 
 // refusal returns why the action cannot apply to an open message, or nil. l may be nil.

@@ -18,6 +18,7 @@ var simulated = []string{
 	"cluster/consume",
 	"cluster/fanout",
 	"cluster/group",
+	"cluster/health",
 	"cluster/move",
 	"cluster/node",
 	"cluster/remote",

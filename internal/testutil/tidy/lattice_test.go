@@ -65,7 +65,8 @@ cluster/move, cluster/remote < cluster/node # one assembly of a broker, for the 
 
 internal/rawsock < server/internal/plainhttp # a faster net/http, unaware of queues
 NONE < internal/frames # both ends of the HTTP API use the format
-cluster/node, server/broker/schema, server/broker/auth < server/broker # its rules hold for every protocol, so it knows none
+cluster < cluster/health # the API, the CLI, the console and the log share its words
+cluster/node, server/broker/schema, server/broker/auth, cluster/health < server/broker # its rules hold for every protocol, so it knows none
 server/broker < server/broker/brokertest # a conformance suite depends on no front
 server/broker, internal/certs, server/internal/plainhttp < server/internal/httpfront # every HTTP front has the same listener and limits
 internal/metastore < server/declare/terms # the CLI and declared topics share its words
@@ -77,10 +78,9 @@ server/internal/httpfront, server/internal/sqsqueue < server/sqs # fronts share 
 NONE < server/conformance # black-box tests share no code with the server
 internal/frames, internal/textfile < client # it shares only formats with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
-cluster < cluster/health # the CLI, the console and the log share its words
 cluster/node, cluster/health < server/observe/eventlog # it words events, and counts nothing
 server/broker, internal/certs < server/observe/metrics # the engine and the broker do not know their listeners
-server/observe/metrics, internal/webstyle, cluster/health < server/observe/console # no series depends on the console
+server/observe/metrics, internal/webstyle < server/observe/console # no series depends on the console
 server/observe/metrics < server/observe/tracing # only it links the trace exporter
 server/observe/eventlog, server/observe/console, server/observe/tracing < server/observe # it only connects them
 NONE < internal/version # all binaries report their build in the same way

@@ -19,6 +19,8 @@ const (
 	// waits only roundWait if it can fall back on a round that is younger than roundUsable.
 	roundWait   = 300 * time.Millisecond
 	roundUsable = 5 * time.Second
+	// scrapeUsable replaces roundUsable for a scrape, which can then use the round of the previous.
+	scrapeUsable = 90 * time.Second
 )
 
 // member is a node, with its latest report.
@@ -69,6 +71,8 @@ type round struct {
 
 // rounds shares rounds between requests.
 type rounds struct {
+	brief bool // they serve scrapes; see [Console.nodeReport]
+
 	mu      sync.Mutex // guards the fields below
 	last    round
 	running chan struct{} // closed when the round in progress ends; nil without one
@@ -90,7 +94,7 @@ func (r *rounds) get(c *Cluster, self string) []member {
 
 	// Without a usable round, fallBack stays nil and the request waits for the new one.
 	var fallBack <-chan time.Time
-	if time.Since(last.at) < roundUsable {
+	if age := time.Since(last.at); age < roundUsable || r.brief && age < scrapeUsable {
 		fallBack = time.After(roundWait)
 	}
 	select {
@@ -104,7 +108,7 @@ func (r *rounds) get(c *Cluster, self string) []member {
 
 // run does the round after last, and wakes the requests that wait for it.
 func (r *rounds) run(c *Cluster, self string, last round) {
-	next := c.ask(self, last)
+	next := c.ask(self, last, r.brief)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -115,10 +119,16 @@ func (r *rounds) run(c *Cluster, self string, last round) {
 
 // ask asks all members for their status and their report, concurrently. A member that does not
 // report keeps its report from the last round.
-func (c *Cluster) ask(self string, last round) round {
+func (c *Cluster) ask(self string, last round, brief bool) round {
 	var asking sync.WaitGroup
 	var views []cluster.MemberView
-	asking.Go(func() { views = c.AskMembers(true) })
+	asking.Go(func() {
+		if brief {
+			views = c.AskStatuses()
+		} else {
+			views = c.AskMembers(true)
+		}
+	})
 
 	reports := map[string]*member{}
 	for _, v := range c.Members() {
@@ -133,7 +143,8 @@ func (c *Cluster) ask(self string, last round) round {
 		}
 		asking.Go(func() {
 			report := &nodeReport{}
-			call := rpc.Call{Peer: v.ID, Op: wire.OpConsole, Budget: reportWait}
+			question := &wire.Report{Value: reportRequest{Brief: brief}}
+			call := rpc.Call{Peer: v.ID, Op: wire.OpConsole, Body: question, Budget: reportWait}
 			m.err = c.Calls.Call(call, &wire.Report{Value: report})
 			if m.err == nil {
 				m.setReport(report)
@@ -153,9 +164,16 @@ func (c *Cluster) ask(self string, last round) round {
 	return next
 }
 
+// reportRequest is the body of [wire.OpConsole]. An older release sends none, and ignores it.
+type reportRequest struct {
+	Brief bool `json:"brief,omitzero"`
+}
+
 // ServeReport is the [rpc.Handler] for [wire.OpConsole].
-func (c *Console) ServeReport(*rpc.Request) (wire.Message, error) {
-	return &wire.Report{Value: c.nodeReport()}, nil
+func (c *Console) ServeReport(r *rpc.Request) (wire.Message, error) {
+	var q reportRequest
+	_ = r.Decode(&wire.Report{Value: &q}) // without a body, the report is complete
+	return &wire.Report{Value: c.nodeReport(q.Brief)}, nil
 }
 
 // clusterView is what one request knows about the cluster, which may be a single node.
@@ -164,7 +182,6 @@ type clusterView struct {
 	soleOwner  string                 // set on a single node
 	stalled    []cluster.StalledChild // set on a single node, which has no member status
 	limits     []cluster.ReachedLimit // likewise
-	stuck      []cluster.StuckMessage // likewise
 	scrub      *cluster.ScrubStatus   // likewise
 	members    []member
 	moves      []moveStatus
@@ -173,32 +190,38 @@ type clusterView struct {
 	assignment func(topic string, partition int32) metastore.Assignment
 	state      *metastore.State      // nil on a single node
 	groups     []cluster.GroupStatus // as their leaders report them
+
+	takesDeadLetters map[string]bool // by topic
 }
 
 // clusterView gathers the members' reports for one request.
-func (c *Console) clusterView() *clusterView {
+func (c *Console) clusterView(r *rounds) *clusterView {
 	var view *clusterView
 	if peers := c.peers.Load(); peers != nil {
-		view = c.viewOfPeers(peers)
+		view = c.viewOfPeers(peers, r)
 	} else {
 		view = c.viewOfSingleNode()
 	}
 
 	// A round asks only the peers. This node reports on itself for each request.
-	own := c.nodeReport()
+	own := c.nodeReport(r.brief)
 	for i := range view.members {
 		if m := &view.members[i]; m.ID == c.config.Node {
 			m.setReport(own)
 		}
 	}
 	view.views = c.metrics.Topics()
+	view.takesDeadLetters = map[string]bool{}
+	for i := range view.views {
+		view.takesDeadLetters[view.views[i].Topic.DeadLetterTopic] = true
+	}
 	view.samples = len(own.Vitals.History.Accepted)
 	return view
 }
 
-func (c *Console) viewOfPeers(peers *Cluster) *clusterView {
+func (c *Console) viewOfPeers(peers *Cluster, r *rounds) *clusterView {
 	// Other requests share the round, and clusterView modifies this node's entry.
-	members := slices.Clone(c.rounds.get(peers, c.config.Node))
+	members := slices.Clone(r.get(peers, c.config.Node))
 	state := peers.State()
 	view := &clusterView{
 		peers:   peers,
@@ -238,7 +261,6 @@ func (c *Console) viewOfSingleNode() *clusterView {
 		members:    []member{{MemberView: self}},
 		assignment: func(string, int32) metastore.Assignment { return metastore.Assignment{} },
 	}
-	view.stuck = c.metrics.Stuck()
 	if c.config.Limits != nil {
 		view.limits = c.config.Limits()
 	}
@@ -314,8 +336,8 @@ func (c *clusterView) problems() health.Problems {
 			h.Blocked = c.peers.Blocked(m.MemberView)
 		} else {
 			h.Report.Stalled, h.Report.Limits, h.Report.Scrub = c.stalled, c.limits, c.scrub
-			h.Report.Stuck = c.stuck
 		}
+		h.Report.Stuck = nil // the topics' verdicts have them
 		members.Members = append(members.Members, h)
 		reported.AddNode(m.ID, c.reportedBy(m))
 	}

@@ -36,6 +36,8 @@ func (l leader) AskMembers(bool) []cluster.MemberView {
 	return views
 }
 
+func (l leader) AskStatuses() []cluster.MemberView { return l.AskMembers(true) }
+
 func (leader) Call(rpc.Call, wire.Message) error { return rpc.ErrNotSent }
 func (l leader) Moves() []cluster.Move           { return []cluster.Move{{From: deadMember, To: l.self}} }
 
@@ -131,8 +133,7 @@ func TestReplicatedTopic(t *testing.T) {
 		assignment: func(topic string, p int32) metastore.Assignment { return state.Placement(topic).Of(p) },
 	}
 	topic := view.topic(&info, "")
-	topic.explain()
-	require.Equal(t, health.Problems{{Text: "no current copy on c"}}, topic.Notes)
+	require.Contains(t, view.verdict(&info, topic), health.TopicProblem{Kind: health.MissingCopy, Text: "no current copy on c"})
 	require.Equal(t, "its copies have no leader", topic.Parts[0].Note)
 	require.Equal(t,
 		&cluster.Replication{Group: 2, Nodes: []string{"a", "b", "c"}, Missing: []string{"c"}, Lag: 5},

@@ -6,7 +6,8 @@
 // Each node can report on its own partitions and vitals, which it reads from package metrics. While
 // a console is open, the node that serves it asks its peers for their reports, at most once a
 // second however many users there are. That is one call per peer, where describing each topic would
-// take one per topic and give no history.
+// take one per topic and give no history. A scrape asks in the same way, for the verdicts that the
+// alerts read.
 //
 // For each request the node adds up the topics that the user may read; other topics count nowhere.
 // The package changes nothing. To see or change messages and topics, the page calls the public
@@ -47,18 +48,21 @@ type Console struct {
 	peers   atomic.Pointer[Cluster] // nil on a single node
 	remotes atomic.Pointer[remote.Remotes]
 
-	rates  *rates
-	fresh  freshViews
-	rounds rounds
+	rates          *rates
+	fresh          freshViews
+	pages, scrapes rounds
 
 	stopping chan struct{}
 	stop     sync.Once
 	running  sync.WaitGroup
 }
 
-// New returns a console that shows the figures in m.
+// New returns a console that shows the figures in m, and adds its verdicts to them.
 func New(m *metrics.Metrics, config Config) *Console {
-	return &Console{config: config, metrics: m, rates: newRates(m), stopping: make(chan struct{})}
+	c := &Console{config: config, metrics: m, rates: newRates(m), stopping: make(chan struct{})}
+	c.scrapes.brief = true
+	m.WatchVerdicts(c.verdicts)
+	return c
 }
 
 // Member is the subset of [*cluster.Node] that the console reads.
@@ -66,6 +70,7 @@ type Member interface {
 	State() *metastore.State
 	Members() []cluster.MemberView
 	AskMembers(all bool) []cluster.MemberView
+	AskStatuses() []cluster.MemberView
 	Blocked(v cluster.MemberView) []cluster.Reason
 	Joining() []metastore.Server
 	Moves() []cluster.Move

@@ -26,6 +26,7 @@ type (
 		History   history                   `json:"history,omitzero"`
 		Parts     map[int32]partitionStatus `json:"parts,omitempty"`   // those that it owns
 		Spilled   map[int32]int64           `json:"spilled,omitempty"` // for any partition
+		Signs     *cluster.Signs            `json:"signs,omitempty"`   // nil from an older release
 	}
 	vitalStatus struct {
 		Version   string        `json:"version"`
@@ -71,9 +72,12 @@ func (c *Console) refresh() {
 	c.fresh.at = time.Now()
 }
 
-// nodeReport describes this node and the partitions that it owns.
-func (c *Console) nodeReport() *nodeReport {
-	c.refresh()
+// nodeReport describes this node and the partitions that it owns. A brief one has only what a
+// verdict needs, as of the latest poll, so it waits for no partition.
+func (c *Console) nodeReport(brief bool) *nodeReport {
+	if !brief {
+		c.refresh()
+	}
 	state := c.metrics.State()
 	r := &nodeReport{Vitals: c.vitalStatus(state), Topics: map[string]topicReport{}}
 	failingLedgers := 0
@@ -84,6 +88,7 @@ func (c *Console) nodeReport() *nodeReport {
 			Consumers: v.Parked,
 			Parts:     map[int32]partitionStatus{},
 			Spilled:   map[int32]int64{},
+			Signs:     c.signsOf(&v, state.Scrub.Findings),
 		}
 		if v.Refused != "" {
 			r.Problems.Severef("A topic cannot be served. %s", v.Refused)
@@ -97,10 +102,10 @@ func (c *Console) nodeReport() *nodeReport {
 				continue
 			}
 			part := describePartition(&v, p, state.AgeSeconds(name, p))
-			if v.Topic.Ordered {
+			if v.Topic.Ordered && !brief {
 				part.Blockers = c.metrics.Blockers(name, p.Partition)
 			}
-			if v.Topic.Fair {
+			if v.Topic.Fair && !brief {
 				part.WaitingKeys = c.metrics.WaitingKeys(name, p.Partition)
 			}
 			t.Parts[p.Partition] = part
@@ -113,6 +118,9 @@ func (c *Console) nodeReport() *nodeReport {
 			}
 		}
 		r.Topics[name] = t
+	}
+	if brief {
+		return r
 	}
 	c.rates.addHistory(r)
 
@@ -128,21 +136,13 @@ func (c *Console) nodeReport() *nodeReport {
 	return r
 }
 
-// waitingIn counts as the API's waiting_messages does. It returns 0 if the number is unknown.
-func waitingIn(p *private.PartitionView) int64 {
-	if !p.LogKnown || !p.ConsumerKnown {
-		return 0
-	}
-	stats := cluster.PartitionStats{PartitionView: *p}
-	return max(stats.Unsettled()-int64(p.Leases), 0)
-}
-
 // describePartition describes a local partition. Any reader of the topic sees the note, so it
 // leaves the cause of a fault, which names files, to the node's problems.
 func describePartition(t *private.TopicView, p *private.PartitionView, ageS float64) partitionStatus {
+	b := health.BacklogOf(p)
 	s := partitionStatus{
 		figures: figures{
-			Waiting:  waitingIn(p),
+			Waiting:  b.Waiting,
 			Leased:   p.Leases,
 			Delayed:  p.Delayed - p.Retrying,
 			Retrying: p.Retrying,
@@ -155,6 +155,11 @@ func describePartition(t *private.TopicView, p *private.PartitionView, ageS floa
 		Oldest: p.Oldest,
 		First:  max(p.Committed+1, p.Oldest),
 		High:   p.HighWatermark,
+
+		AtLimit:       p.AtLimit,
+		LeaseMs:       p.OldestLeaseMs,
+		PinnedBytes:   p.PinnedBytes,
+		LedgerFailing: p.LedgerFailing,
 	}
 	if p.PausedExpiring {
 		s.Expiring = 1
@@ -168,8 +173,6 @@ func describePartition(t *private.TopicView, p *private.PartitionView, ageS floa
 	case !p.LogKnown || !p.ConsumerKnown:
 		s.Unknown = 1
 	default:
-		b := health.Backlog{Waiting: s.Waiting, Leased: s.Leased, AckedAhead: s.Ahead, First: s.First}
-		b.AtLimit, b.Limited = p.AtLimit, p.WaitingFor != ""
 		s.WaitingFor = p.WaitingFor
 		s.Note = b.Blocked(health.LimitsOf(&t.Topic))
 	}

@@ -6,12 +6,15 @@ import (
 	"sync"
 	"time"
 
+	"narad/cluster"
+	"narad/cluster/health"
+	"narad/engine/private"
 	"narad/server/observe/metrics"
 )
 
 // The console charts the last rateSamples samples, taken every rateStep.
 const (
-	rateStep    = 2 * time.Second
+	rateStep    = cluster.SampleStep
 	rateSamples = 90
 )
 
@@ -38,6 +41,13 @@ func (r *ring) samples() []float32 {
 		out[i] = r.values[(r.at+i)%rateSamples]
 	}
 	return out
+}
+
+func (r *ring) sum() (sum float32) {
+	for _, v := range r.values {
+		sum += v
+	}
+	return sum
 }
 
 // recent returns at most the last n samples, without the leading zeros that a series omits.
@@ -72,6 +82,7 @@ func (m *meter) sample(value uint64, seconds float64) {
 type topicRates struct {
 	in, acked, failed meter
 	waiting           ring
+	activity          activity
 }
 
 // rates samples the counters for the console's charts.
@@ -113,7 +124,7 @@ func (r *rates) sample(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	seconds := now.Sub(r.last).Seconds()
-	r.sampleTopics(totals.Topics, seconds)
+	r.sampleTopics(totals.Topics, now)
 	var delivered uint64
 	for _, t := range totals.Topics {
 		delivered += t.Consumed
@@ -135,13 +146,15 @@ func (r *rates) sample(now time.Time) {
 }
 
 // sampleTopics samples each topic, and forgets deleted ones. The caller holds r.mu.
-func (r *rates) sampleTopics(topics []metrics.TopicTraffic, seconds float64) {
-	waiting := map[string]int64{}
+func (r *rates) sampleTopics(topics []metrics.TopicTraffic, now time.Time) {
+	seconds := now.Sub(r.last).Seconds()
+	waiting, byName := map[string]int64{}, map[string]*private.TopicView{}
 	views := r.metrics.Topics()
 	for v := range views {
 		t := &views[v]
+		byName[t.Topic.Name] = t
 		for i := range t.Partitions {
-			if n := waitingIn(&t.Partitions[i]); n != 0 {
+			if n := health.BacklogOf(&t.Partitions[i]).Waiting; n != 0 {
 				waiting[t.Topic.Name] += n
 			}
 		}
@@ -153,6 +166,7 @@ func (r *rates) sampleTopics(topics []metrics.TopicTraffic, seconds float64) {
 			t = &topicRates{}
 			r.topics[totals.Series] = t
 		}
+		t.activity.sample(totals, byName[totals.Name], now)
 		if r.last.IsZero() {
 			t.in.last, t.acked.last, t.failed.last = totals.Produced, totals.Acked, totals.Failed
 		} else { // the counters of a new topic have started from zero

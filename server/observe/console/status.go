@@ -194,7 +194,7 @@ type (
 
 // statusFor builds the response to q. Topics that the user may not read count nowhere.
 func (c *Console) statusFor(q statusQuery, may rights) *status {
-	view := c.clusterView()
+	view := c.clusterView(&c.pages)
 	s := &status{Self: c.config.Node, StepS: rateStep.Seconds(), Samples: view.samples}
 
 	readable := view.readable(may)
@@ -202,9 +202,8 @@ func (c *Console) statusFor(q statusQuery, may rights) *status {
 	for _, info := range readable.topics {
 		t := view.topic(info, "")
 		t.Sources = readable.sources[t.Name]
-		t.explain()
-		// Narrow the figures only after explain: one node's share cannot tell whether a topic has
-		// consumers.
+		t.Notes = view.verdict(info, t)
+		// Narrow the figures only now: one node's share cannot tell whether a topic has consumers.
 		if q.node != "" {
 			share := view.topic(info, q.node)
 			t.figures = share.figures
@@ -238,7 +237,7 @@ func (c *Console) statusFor(q statusQuery, may rights) *status {
 	return s
 }
 
-// severity ranks a problem on the scale of topicStatus.severity.
+// severity ranks a problem.
 func severity(p health.Problem) int {
 	if p.Severe {
 		return 2

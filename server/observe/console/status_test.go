@@ -237,7 +237,7 @@ func everything(auth.Action, string, string) bool { return true }
 
 // WAL-29, OBS-02: a failed WAL is the first problem, and a severe one.
 func TestStatusNamesAFailedWAL(t *testing.T) {
-	vitals := New(nil, Config{}).vitalStatus(&metrics.State{WALFailure: "planted"})
+	vitals := New(metrics.New(metrics.Config{}), Config{}).vitalStatus(&metrics.State{WALFailure: "planted"})
 	problem := vitals.problems(false)[0]
 	require.True(t, problem.Severe)
 	require.Contains(t, problem.Text, "planted")

@@ -2,11 +2,7 @@ package console
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
-	"time"
-
-	"github.com/dustin/go-humanize/english"
 
 	"narad/cluster"
 	"narad/cluster/health"
@@ -58,14 +54,11 @@ func (f *figures) add(more figures) {
 // are 0.
 type series []float32
 
-func (s series) latest() float32 { return s.ago(0) }
-
-// ago returns the sample n steps before the latest.
-func (s series) ago(n int) float32 {
-	if n >= len(s) {
+func (s series) latest() float32 {
+	if len(s) == 0 {
 		return 0
 	}
-	return s[len(s)-1-n]
+	return s[len(s)-1]
 }
 
 // add adds more to s, aligned at their last samples. s never shares memory with more, which may
@@ -101,13 +94,9 @@ type (
 		Paused   bool   `json:"delivery_paused,omitzero"`
 		Replicas int32  `json:"replicas,omitzero"`
 		figures
-		History history         `json:"history"`
-		Sources []string        `json:"dead_letter_sources,omitempty"` // those that the user may read
-		Notes   health.Problems `json:"notes,omitempty"`               // other than unavailable partitions
-
-		maxSize int64
-		blocked []string // by partition: the limit that it has reached, if any
-		missing []string // the nodes that lack a current copy, once for each partition
+		History history        `json:"history"`
+		Sources []string       `json:"dead_letter_sources,omitempty"` // those that the user may read
+		Notes   health.Verdict `json:"notes,omitempty"`
 	}
 	topicDetail struct {
 		topicStatus
@@ -134,6 +123,11 @@ type (
 		Note   string `json:"note,omitempty"` // why it is unavailable or blocked
 		Owner  string `json:"owner,omitempty"`
 		Target string `json:"target,omitempty"` // of a move
+		// These are only for the verdict.
+		AtLimit       string `json:"at_limit,omitempty"`
+		LeaseMs       int64  `json:"oldest_lease_age_ms,omitzero"`
+		PinnedBytes   int64  `json:"pinned_bytes,omitzero"`
+		LedgerFailing bool   `json:"ledger_failing,omitzero"`
 		// Replication is nil unless the topic is replicated. Owner is then the leader.
 		Replication *cluster.Replication `json:"replication,omitempty"`
 		// Blockers are the keys of an ordered topic with the longest queues.
@@ -151,8 +145,6 @@ func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 	t := &topicDetail{topicStatus: topicStatus{Name: info.Name}, Parts: []partitionStatus{}}
 	t.Paused = info.DeliveryPaused
 	t.Replicas = info.Replicas
-	t.maxSize = info.MaxSizeBytes
-	t.blocked = make([]string, info.Partitions)
 
 	// Any member can have consumers, and can spill messages for any partition.
 	spilled := map[int32]int64{}
@@ -184,16 +176,12 @@ func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 		p.Spilled = spilled[i]
 		if a.Replicated() {
 			c.addReplication(&p, a)
-			t.missing = append(t.missing, p.Replication.Missing...)
 		}
 
 		if p.StaleS > 0 {
 			t.add(figures{Partitions: 1, Unavailable: 1, Spilled: p.Spilled})
 		} else {
 			t.add(p.figures)
-		}
-		if p.Unavailable == 0 {
-			t.blocked[i] = p.Note
 		}
 		t.Parts = append(t.Parts, p)
 	}
@@ -292,109 +280,4 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 		"purge":    r.may.purge(info),
 		"redrive":  r.may.consume(info) && slices.ContainsFunc(t.Sources, mayProduceTo),
 	}
-}
-
-// explain notes what is wrong with the topic.
-func (t *topicStatus) explain() {
-	if t.Missed > 0 {
-		t.Notes.Severef("%d lost to retention", t.Missed)
-	}
-	if len(t.missing) > 0 {
-		t.Notes.Warnf("%s", health.MissingCopies(t.missing))
-	}
-	if t.maxSize > 0 && t.Bytes >= t.maxSize {
-		t.Notes.Severef(health.Full)
-	}
-	if t.Paused { // which explains any backlog
-		expiring := t.Expiring > 0
-		t.Notes = append(t.Notes, health.Problem{Severe: expiring, Text: health.PausedNote(expiring)})
-		return
-	}
-	if t.Expiring > 0 {
-		t.Notes.Severef(health.LimitedExpiring)
-	}
-	if t.isFailing() {
-		t.Notes.Warnf("jobs are failing")
-	}
-	for _, why := range health.PartitionNotes(t.blocked) {
-		t.Notes.Warnf("%s", why)
-	}
-
-	backlog := health.Backlog{
-		Waiting:   t.Waiting,
-		Leased:    t.Leased,
-		Consumers: t.Consumers,
-		Limited:   t.WaitingFor != "",
-		Age:       time.Duration(t.AgeS * float64(time.Second)),
-	}
-	acked := slices.ContainsFunc(t.History.Acked, func(rate float32) bool { return rate > 0 })
-	switch {
-	case t.Waiting == 0:
-	case len(t.Sources) > 0:
-		t.Notes.Warnf("%s", english.Plural(int(t.Waiting), "dead letter", ""))
-	case backlog.Idle() && !acked:
-		t.Notes.Warnf(health.NoConsumers)
-	}
-}
-
-// failingAfter is how many failures without an ack mark a topic. A few retries are routine.
-const failingAfter = 10
-
-// isFailing reports whether the topic's latest deliveries have all failed, or nearly all.
-func (t *topicStatus) isFailing() bool {
-	var failed float64 // since the last sample with an ack
-	for n := range rateSamples {
-		failRate, ackRate := t.History.Failed.ago(n), t.History.Acked.ago(n)
-		if ackRate > 0 {
-			return failed >= failingAfter || failRate >= failingAfter*ackRate
-		}
-		failed += float64(failRate) * rateStep.Seconds()
-	}
-	// A backoff can outlast the history.
-	return failed >= failingAfter || t.Retrying >= failingAfter
-}
-
-// severity is 0 for a topic without problems.
-func (t *topicStatus) severity() int {
-	switch {
-	case t.Unavailable > 0:
-		return 3
-	case len(t.Notes) > 0:
-		return severity(t.Notes[0])
-	}
-	return 0
-}
-
-// maxTopicsNamed limits how many topics the list of problems names.
-const maxTopicsNamed = 3
-
-// topicProblems summarizes the problems of topics, which are sorted by severity.
-func topicProblems(topics []topicStatus) (all health.Problems) {
-	var sum figures
-	noted := 0
-	for i := range topics {
-		t := &topics[i]
-		sum.add(t.figures)
-		if len(t.Notes) == 0 {
-			continue
-		}
-		noted++
-		if noted <= maxTopicsNamed {
-			all = append(all, health.Problem{
-				Severe: t.Notes[0].Severe,
-				Text:   t.Name + ": " + t.Notes[0].Text + ".",
-				Topic:  t.Name,
-			})
-		}
-	}
-
-	if more := noted - maxTopicsNamed; more > 0 {
-		all.Warnf("The table marks %s.", english.Plural(more, "more topic", ""))
-	}
-	if sum.Unavailable > 0 {
-		text := fmt.Sprintf("%d of %d partitions unavailable; totals may be incomplete.",
-			sum.Unavailable, sum.Partitions)
-		all = slices.Insert(all, 0, health.Problem{Severe: true, Text: text})
-	}
-	return all
 }

@@ -34,7 +34,10 @@ func TestStatusNamesAHeldPartition(t *testing.T) {
 
 	require.NoError(t, r.e.Ack("orders", second.Handle))
 	s := status()
-	require.Equal(t, health.Problems{{Text: "partition 1 is at its acked-ahead limit (1), waiting for the ack of message 0"}}, s.Topic.Notes)
+	require.Equal(t, health.Verdict{{
+		Kind: health.Blocked, Remedy: health.AheadRemedy("orders"),
+		Text: "partition 1 is at its acked-ahead limit (1), waiting for the ack of message 0",
+	}}, s.Topic.Notes)
 	require.Equal(t, "at its acked-ahead limit (1), waiting for the ack of message 0", s.Topic.Parts[1].Note)
 	require.Equal(t, health.Problems{{Text: "orders: partition 1 is at its acked-ahead limit (1), waiting for the ack of message 0.", Topic: "orders"}}, s.Problems)
 
@@ -42,51 +45,11 @@ func TestStatusNamesAHeldPartition(t *testing.T) {
 	require.Empty(t, status().Problems)
 }
 
-func TestFailingNote(t *testing.T) {
-	for name, c := range map[string]struct {
-		retrying      int64
-		acked, failed series
-		want          bool
-	}{
-		"one retry":           {retrying: 1, failed: series{0.5}},
-		"some failures":       {retrying: 90, acked: series{50, 50}, failed: series{20, 20}},
-		"recovered":           {retrying: 100, acked: series{0.5}, failed: series{50, 0}},
-		"an outage begins":    {acked: series{900, 0, 0}, failed: series{3, 3}, want: true},
-		"hardly any ack":      {acked: series{0.5}, failed: series{50}, want: true},
-		"no backoff":          {failed: series{50, 0}, want: true},
-		"a very long backoff": {retrying: 100, want: true},
-	} {
-		topic := topicStatus{figures: figures{Retrying: c.retrying}, History: history{Acked: c.acked, Failed: c.failed}}
-		topic.explain()
-		require.Equal(t, c.want, len(topic.Notes) > 0, name)
-	}
-}
-
-// A topic has no consumers if its messages are old and none is leased or being acked.
-func TestNoConsumersNote(t *testing.T) {
-	for _, c := range []struct {
-		figures
-		acked series
-		want  health.Problems
-	}{
-		{figures{Waiting: 3, AgeS: 61}, nil, health.Problems{{Text: "no consumers"}}},
-		{figures{Waiting: 3, AgeS: 61, Consumers: 1}, nil, nil},
-		{figures{Waiting: 3, AgeS: 61, Leased: 1}, nil, nil},
-		{figures{Waiting: 3, AgeS: 61}, series{0.5, 0}, nil},
-		{figures{Waiting: 3, AgeS: 5}, nil, nil},
-		{figures{}, nil, nil},
-	} {
-		topic := topicStatus{figures: c.figures, History: history{Acked: c.acked}}
-		topic.explain()
-		require.Equal(t, c.want, topic.Notes)
-	}
-}
-
 func TestTroubleComesFirst(t *testing.T) {
 	topics := []topicStatus{
 		{Name: "quiet"}, {Name: "busy", figures: figures{Waiting: 900}},
-		{Name: "idle", Notes: health.Problems{{}}}, {Name: "lossy", Notes: health.Problems{{Severe: true}}},
-		{Name: "down", figures: figures{Unavailable: 1}},
+		{Name: "idle", Notes: health.Verdict{{}}}, {Name: "lossy", Notes: health.Verdict{{Severe: true}}},
+		{Name: "down", Notes: health.Verdict{{Kind: health.Unavailable, Severe: true}}},
 	}
 	q, err := readQuery(nil)
 	require.NoError(t, err)

@@ -29,7 +29,7 @@ var (
 		"Messages delivered with a lease, including redeliveries but not replays.", byPartition...)
 	descConsumedBytes = describe("bytes_consumed_total",
 		"Key and payload bytes delivered.", byPartition...)
-	descAcked   = describe("messages_acked_total", "Messages acked.", byPartition...)
+	descAcked   = describe("messages_acked_total", "Messages acked by consumers, and not deleted by name.", byPartition...)
 	descCorrupt = describe("consumer_corrupt_skipped_total",
 		"Messages lost because they were permanently unreadable.", byPartition...)
 	descJumps = describe("consumer_retention_jumps_total",

@@ -20,7 +20,9 @@ func (m *Metrics) Listen(v engine.Event) (loud bool) {
 	case event.Delivered:
 		counters{m}.Delivered(v.Key, 1, v.Bytes)
 	case event.Acked:
-		counters{m}.Acked(v.Key, v.At, v.Committing)
+		if v.Nonce != 0 { // otherwise an operator has deleted the message
+			counters{m}.Acked(v.Key, v.At, v.Committing)
+		}
 	case dispatch.Stored:
 		m.stored(v)
 	case event.WAL:

@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"narad/cluster"
+	"narad/cluster/health"
 	"narad/internal/testutil/docgen"
 )
 
@@ -30,7 +31,7 @@ var sections = []struct{ title, prefixes, note string }{
 	{
 		"Queue",
 		"ack consumer_ high_watermark inflight_ leases_ nack_ oldest_ parked_ partition_waiting_ " +
-			"partition_stalled_ reserve_ topic_paused",
+			"partition_stalled_ reserve_ topic_paused topic_problem",
 		"",
 	},
 	{
@@ -91,6 +92,7 @@ func allFamilies(t *testing.T) map[string]family {
 	r, all := workload(t), map[string]family{}
 	topic := r.m.Topics()[0].Topic.Name // nothing in the workload stays stuck for long enough
 	r.m.vitals.stuck.found.Store(&[]cluster.StuckMessage{{Topic: topic}, {Topic: topic, Stalls: true}})
+	r.m.WatchVerdicts(func() map[string]health.Verdict { return map[string]health.Verdict{topic: {{}}} })
 	for name, f := range gather(t, r) {
 		var labels []string
 		for _, l := range f.Metric[0].GetLabel() {

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/dispatch"
+	"narad/engine/event"
 	"narad/engine/private"
 )
 
@@ -108,6 +109,9 @@ type TopicTraffic struct {
 	Series                    SeriesID
 	Produced, Consumed, Acked uint64
 	Failed                    uint64 // nacks and expired leases
+	DeadLetters               uint64 // forwarded to its dead-letter topic
+	// Requests grows whenever a consumer polls, or settles or returns a message.
+	Requests uint64
 }
 
 // SeriesID identifies one topic's counters. They continue across a purge, but a topic that reuses
@@ -136,6 +140,11 @@ func (m *Metrics) Traffic() Traffic {
 			t.Produced += p.produced.Load()
 			t.Consumed += p.consumed.Load()
 			t.Acked += p.acked.Load()
+		}
+		t.Requests = t.Consumed + t.Acked + s.empty.Load() +
+			s.ended[event.CauseNack].Load() + s.ended[event.CauseRelease].Load()
+		for i := range s.tracked.deadLetters {
+			t.DeadLetters += s.tracked.deadLetters[i].Load()
 		}
 		all.Topics = append(all.Topics, t)
 	}

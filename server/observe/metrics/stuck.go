@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"narad/cluster"
+	"narad/cluster/health"
 	"narad/engine"
 	"narad/engine/private"
 )
@@ -23,12 +24,8 @@ var (
 			"Absent if there is none, or if the topic expires its messages.", byPartition...)
 )
 
-const (
-	// longOpen is the age from which the status names a message that consumers keep returning.
-	longOpen = time.Hour
-	// maxStuck is the most messages that a node names in its status.
-	maxStuck = 10
-)
+// maxStuck is the most messages that a node names in its status.
+const maxStuck = 10
 
 // stuckWatch finds the messages that stall a partition or never finish.
 type stuckWatch struct {
@@ -121,12 +118,25 @@ func (w *stuckWatch) collect(to chan<- prometheus.Metric, topics *topicTable) {
 	}
 }
 
+// isYoung reports whether a returned message is no problem yet.
+func isYoung(s cluster.StuckMessage) bool {
+	return !s.Stalls && s.Seconds < int64(health.LongOpenAfter.Seconds())
+}
+
+// StuckIn is like [Metrics.Stuck] for one topic, without a limit or an order.
+func (m *Metrics) StuckIn(topic string) (stuck []cluster.StuckMessage) {
+	for _, s := range m.vitals.stuck.all() {
+		if s.Topic == topic && !isYoung(s) {
+			stuck = append(stuck, s)
+		}
+	}
+	return stuck
+}
+
 // Stuck returns the messages for the node's status, as of the latest poll: those that stall a
 // partition, and then the oldest.
 func (m *Metrics) Stuck() []cluster.StuckMessage {
-	stuck := slices.DeleteFunc(slices.Clone(m.vitals.stuck.all()), func(s cluster.StuckMessage) bool {
-		return !s.Stalls && s.Seconds < int64(longOpen.Seconds())
-	})
+	stuck := slices.DeleteFunc(slices.Clone(m.vitals.stuck.all()), isYoung)
 	slices.SortStableFunc(stuck, func(a, b cluster.StuckMessage) int {
 		return cmp.Or(cmp.Compare(boolValue(b.Stalls), boolValue(a.Stalls)), cmp.Compare(b.Seconds, a.Seconds))
 	})

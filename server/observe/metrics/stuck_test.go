@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
+	"narad/cluster/health"
 	"narad/engine"
 	"narad/engine/private"
 )
@@ -64,7 +65,7 @@ func TestJobThatNeverFinishes(t *testing.T) {
 		r.learn()
 		require.Empty(t, r.m.Stuck())
 
-		time.Sleep(longOpen + time.Second/2)
+		time.Sleep(health.LongOpenAfter + time.Second/2)
 		r.poll()
 		require.Equal(t, []cluster.StuckMessage{
 			{Topic: "failing", Offset: 1, Seconds: 3600}, {Topic: "put-off", Offset: 1, Seconds: 3600},

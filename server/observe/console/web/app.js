@@ -58,7 +58,6 @@ const countTags = (x) => [
   x.retrying && tag(number(x.retrying) + " retrying"), x.delayed && tag(number(x.delayed) + " delayed"), x.unknown && tag("not loaded yet"),
   x.waiting_for && tag("waiting for " + x.waiting_for.replace("_", " ")),
 ];
-const unavailable = (x) => `${x.unavailable} of ${plural(x.partitions, "partition")} unavailable`;
 const named = (name, ...tags) => make("div", { class: "named" }, name, tags);
 
 function tile(label, value, note, kind = "") {
@@ -97,7 +96,7 @@ function topicTable(s) {
   const turn = (to, text) => (to >= 1 && to <= pages ? link({ ...view, page: to }, text) : make("span", {}, text));
   return [
     table("Topics", [
-      { label: "Topic", sort: "name", text: true, cell: (t) => named(topicLink(t.name), t.unavailable && tag(unavailable(t), "bad"),
+      { label: "Topic", sort: "name", text: true, cell: (t) => named(topicLink(t.name),
         t.notes?.map((n) => tag(n.text, n.severe ? "bad" : "warn")), countTags(t)) },
       { ...waiting, sort: "waiting" }, { ...leased, sort: "leased" }, { ...oldest, sort: "age" },
       { label: "Consumers", sort: "consumers", wide: true, cell: (t) => number(t.consumers) },
@@ -258,8 +257,7 @@ function topicView(s) {
     ],
     actions: Object.entries(actions).filter(([id]) => id !== "redrive" || sources).map(([id, a]) =>
       make("button", { type: "button", id, class: id === "redrive" && "primary", disabled: !t.may[id] && "", title: !t.may[id] && "This needs " + a.needs }, (t.delivery_paused && a.paused) || a.label)),
-    problems: [...(t.unavailable ? [{ severe: true, text: unavailable(t) }] : []), ...(t.notes ?? [])]
-      .map((p) => ({ ...p, text: p.text[0].toUpperCase() + p.text.slice(1) + "." })),
+    problems: (t.notes ?? []).map((p) => ({ ...p, text: p.text[0].toUpperCase() + p.text.slice(1) + (p.remedy ? "; " + p.remedy : "") + "." })),
     summary: [tiles(backlogTiles(t)), charts(flowCharts(s, t))],
     details: [keyTable(t), waitingKeyTable(t), partitionTable(s, t)],
   };
