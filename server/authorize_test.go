@@ -1,6 +1,8 @@
 package server
 
 import (
+	"encoding/json"
+	"fmt"
 	"io"
 	"net/http/httptest"
 	"slices"
@@ -13,6 +15,7 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/secretbox"
@@ -270,6 +273,41 @@ func withEve(n *node) string {
 	eve := basic("eve", "p")
 	require.Equal(n.t, 201, n.do("POST", "/v1/topics", []byte(`{"name":"t"}`), asClient, eve).status)
 	return eve
+}
+
+func TestDeadLetterHidesItsSource(t *testing.T) {
+	n := newNode(t, settings{})
+	n.topic(`"name":"open-dead","tracked":true`)
+	n.topic(`"name":"secret","max_deliveries":1,"dead_letter_topic":"open-dead"`)
+	for range 2 {
+		require.NoError(t, n.engine.Produce(engine.Message{Topic: "secret", Payload: []byte("x")}))
+		d, err := n.engine.Consume(&private.ConsumeRequest{Topic: "secret", Wait: time.Minute})
+		require.NoError(t, err)
+		require.NoError(t, n.engine.Apply("secret", d.Handle, private.Action{Op: private.OpNack}))
+	}
+	eve, admin := withEve(n), basic("admin", "root-secret")
+	get := func(user, path string) reply { return n.do("GET", "/v1/topics/open-dead"+path, nil, asClient, user) }
+	var page struct {
+		Messages []struct {
+			Name              string
+			Partition, Offset int
+		}
+	}
+	require.Eventually(t, func() bool {
+		return json.Unmarshal([]byte(get(admin, "/messages?source=secret").body), &page) == nil && len(page.Messages) == 2
+	}, time.Minute, time.Millisecond)
+
+	m := page.Messages[0]
+	replay := fmt.Sprintf("/consume?partition=%d&offset=%d", m.Partition, m.Offset)
+	require.Contains(t, get(admin, replay).body, `"dead_letter":{"topic":"secret",`)
+	for _, path := range []string{"/messages", "/messages/" + m.Name, replay, "/consume?wait=5s", "/consume?wait=5s&max=2"} {
+		body := get(eve, path).body
+		require.Contains(t, body, `"dead_letter":{"reason":"max_deliveries",`, path)
+		require.NotContains(t, body, "secret", path)
+	}
+	for _, guess := range []string{"secret", "wrong"} {
+		require.Equal(t, 403, get(eve, "/messages?source="+guess).status)
+	}
 }
 
 func TestOwnerCannotReadThroughAChild(t *testing.T) {

@@ -139,8 +139,11 @@ func appendTyped(dst []byte, attributes []engine.Attribute) []byte {
 }
 
 func appendDeadLetter(dst []byte, l *engine.DeadLetter) []byte {
-	dst = appendString(append(dst, `,"dead_letter":{"topic":`...), l.Topic)
-	dst = appendString(append(dst, `,"reason":`...), l.Reason.String())
+	dst = append(dst, `,"dead_letter":{`...)
+	if l.Topic != "" { // otherwise it is hidden
+		dst = append(appendString(append(dst, `"topic":`...), l.Topic), ',')
+	}
+	dst = appendString(append(dst, `"reason":`...), l.Reason.String())
 	dst = strconv.AppendInt(append(dst, `,"failures":`...), int64(l.Failures), 10)
 	if l.Error != "" {
 		dst = appendString(append(dst, `,"error":`...), l.Error)

@@ -52,7 +52,7 @@ func (s *Server) listMessages(x *exchange) error {
 		if i > 0 {
 			out = append(out, ',')
 		}
-		out = appendOpenMessage(out, x.topic, &page.Messages[i])
+		out = x.appendOpenMessage(out, &page.Messages[i])
 	}
 	out = append(out, `],"unavailable_partitions":[`...)
 	for i, skipped := range page.Skipped {
@@ -145,14 +145,14 @@ func (s *Server) showMessage(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	_ = x.json(http.StatusOK, appendOpenMessage(nil, x.topic, m)) // an error means the client is gone
+	_ = x.json(http.StatusOK, x.appendOpenMessage(nil, m)) // an error means the client is gone
 	return nil
 }
 
 // appendOpenMessage appends m as a JSON object. Its payload may be cut, so it is never embedded as
 // JSON, and has another name than in a consume.
-func appendOpenMessage(dst []byte, topic string, m *private.OpenMessage) []byte {
-	d := engine.Private.DeliveryOf(topic, m)
+func (x *exchange) appendOpenMessage(dst []byte, m *private.OpenMessage) []byte {
+	d := x.call.HideSource(engine.Private.DeliveryOf(x.topic, m))
 	dst = appendBeforePayload(dst, d)
 	dst = appendString(append(dst, `,"name":`...), m.Name.String())
 	dst = appendString(append(dst, `,"state":`...), string(m.State))

@@ -232,7 +232,7 @@ paths:
         - {name: state, in: query, schema: {type: string}, description: "One state, or several with commas."}
         - {name: key, in: query, schema: {type: string}}
         - {name: id, in: query, schema: {type: string}}
-        - {name: source, in: query, schema: {type: string}, description: The topic that a dead letter failed in.}
+        - {name: source, in: query, schema: {type: string}, description: The topic that a dead letter failed in. It needs a grant on that topic.}
         - {name: error, in: query, schema: {type: string}, description: "A part of the last error, or of a dead letter's."}
         - {$ref: "#/components/parameters/partition"}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
@@ -1046,9 +1046,9 @@ components:
         value_encoding: {$ref: "#/components/schemas/Encoding"}
     DeadLetter:
       type: object
-      required: [topic, reason, failures]
+      required: [reason, failures]
       properties:
-        topic: {type: string, description: The topic that the message failed in.}
+        topic: {type: string, description: The topic that the message failed in. Absent if the user has no grant on it.}
         reason: {type: string, enum: [max_deliveries, rejected, retention], description: "`retention` occurs only in the dead letters of earlier releases."}
         failures: {type: integer}
         error: {type: string, description: "The error text of the last failure that had one."}

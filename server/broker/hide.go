@@ -4,12 +4,13 @@ import (
 	"errors"
 	"regexp"
 
+	"narad/engine"
 	"narad/internal/metastore"
 	"narad/server/broker/auth"
 )
 
-// A user can read a topic without being allowed to read its parent, its children or its dead-letter
-// topic. Their names are left out of responses.
+// A user can read a topic without being allowed to read its parent, its children, its dead-letter
+// topic or the sources of its dead letters. Their names are left out of responses.
 
 // MaySee reports whether the user may learn the name of a topic or of a remote child.
 func (c *Call) MaySee(name string) bool { return c.maySeeIn(c.b.state(), name) }
@@ -31,6 +32,17 @@ func (c *Call) HideTarget(r metastore.Retry) metastore.Retry {
 		r.DeadLetterTopic = ""
 	}
 	return r
+}
+
+// HideSource returns d, or a copy of it without the name of the topic that it failed in, if the
+// user may not see that.
+func (c *Call) HideSource(d *engine.Delivery) *engine.Delivery {
+	if d.DeadLetter == nil || c.MaySee(d.DeadLetter.Topic) {
+		return d
+	}
+	hidden, letter := *d, *d.DeadLetter
+	letter.Topic, hidden.DeadLetter = "", &letter
+	return &hidden
 }
 
 var topicWord = regexp.MustCompile(`[A-Za-z0-9._-]+`)

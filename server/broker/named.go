@@ -18,6 +18,9 @@ const wholePageMemory = 16 * private.PageBytes
 
 // ListMessages returns a page of a topic's open messages. It needs the consume grant.
 func (c *Call) ListMessages(r cluster.ListRequest) (cluster.MessagePage, error) {
+	if source := r.Filter.Source; source != "" && !c.MaySee(source) { // a match would confirm a guess
+		return cluster.MessagePage{}, c.forbidden(auth.Read, source)
+	}
 	memory := int64(pageMemory)
 	if r.Whole {
 		memory = wholePageMemory

@@ -226,7 +226,7 @@ func (x *exchange) writeSystemAttributes(d *engine.Delivery) {
 	} else {
 		write("MessageGroupId", stored(groupAttribute))
 	}
-	if d.DeadLetter != nil {
+	if d.DeadLetter != nil && d.DeadLetter.Topic != "" { // the name may be hidden
 		write("DeadLetterQueueSourceArn", x.arnOf(d.DeadLetter.Topic))
 	}
 	x.out.close(attributeMap)

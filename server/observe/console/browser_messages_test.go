@@ -57,6 +57,7 @@ func (c consoleTest) oneJob() {
 	c.shows("dialog", "Redrive 10 messages")
 	c.confirm("Redrove 10 messages.")
 	require.Equal(c.t, 39, c.countOpen("mail-dead"))
+	c.shows("#open-foot", "20 messages so far") // the filter has ended with its group
 	c.open("topic=mail", "mail")
 	c.tile("Waiting", "10,010")
 	c.deleteBusyKey()

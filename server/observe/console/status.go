@@ -133,7 +133,7 @@ const maxPageSize = 200
 
 func readQuery(query url.Values) (q statusQuery, err error) {
 	q = statusQuery{
-		text:  strings.ToLower(query.Get("q")),
+		text:  strings.ToLower(strings.TrimSpace(query.Get("q"))),
 		order: "trouble",
 		topic: query.Get("topic"),
 		node:  query.Get("node"),
@@ -201,6 +201,7 @@ func (c *Console) statusFor(q statusQuery, may rights) *status {
 	var all []topicStatus
 	for _, info := range readable.topics {
 		t := view.topic(info, "")
+		t.TakesDeadLetters = view.takesDeadLetters[t.Name]
 		t.Sources = readable.sources[t.Name]
 		t.Notes = view.verdict(info, t)
 		// Narrow the figures only now: one node's share cannot tell whether a topic has consumers.
@@ -249,7 +250,7 @@ func (s *totalStatus) addTopic(t *topicStatus) {
 	s.Topics++
 	s.add(t.figures)
 	s.History.add(t.History)
-	if len(t.Sources) > 0 {
+	if t.TakesDeadLetters {
 		s.DeadLetters += t.Waiting
 	}
 }

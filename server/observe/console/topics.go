@@ -94,9 +94,11 @@ type (
 		Paused   bool   `json:"delivery_paused,omitzero"`
 		Replicas int32  `json:"replicas,omitzero"`
 		figures
-		History history        `json:"history"`
-		Sources []string       `json:"dead_letter_sources,omitempty"` // those that the user may read
-		Notes   health.Verdict `json:"notes,omitempty"`
+		History history  `json:"history"`
+		Sources []string `json:"dead_letter_sources,omitempty"` // those that the user may read
+		// TakesDeadLetters is set even if the user may read none of the sources.
+		TakesDeadLetters bool           `json:"takes_dead_letters,omitzero"`
+		Notes            health.Verdict `json:"notes,omitempty"`
 	}
 	topicDetail struct {
 		topicStatus

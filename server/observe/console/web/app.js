@@ -1,7 +1,7 @@
 // The console. It polls status/data and renders one of three views, which the URL's fragment
 // selects: the cluster, a topic or a node.
-import { at, chart, draw, last, make, number, plural, point, rate, render, request, size, span, tag, toast } from "./ui.js";
-import { forgetPeek, partitionOptions, pause, peek, purge, redrive, send } from "./messages.js";
+import { at, chart, draw, last, make, number, plural, point, rate, render, request, size, span, tag, toast, verbatim } from "./ui.js";
+import { closeDialogs, forgetPeek, partitionOptions, pause, peek, purge, redrive, send } from "./messages.js";
 import { list, showOpen } from "./open.js";
 
 const everyMs = 2000;
@@ -212,7 +212,7 @@ function waitingKeyTable(t) {
   const keys = t.parts.flatMap((p) => (p.waiting_keys ?? []).map((k) => ({ ...k, cause: k.waiting_for ?? p.waiting_for, partition: p.partition })));
   return keys.length > 0 && panel("waiting-keys", "Waiting keys", "The keys with the most messages that are due.",
     table("Waiting keys", [
-      { label: "Key", text: true, cell: (k) => k.key ?? (k.keyless ? "(no key)" : "(hidden)") },
+      { label: "Key", text: true, cell: (k) => (k.key ? verbatim(k.key) : k.keyless ? "(no key)" : "(hidden)") },
       { label: "Waiting", cell: (k) => number(k.waiting_messages) }, { label: "Leased", cell: (k) => number(k.leased_messages) },
       { label: "Waiting for", text: true, cell: (k) => k.cause?.replace("_", " ") ?? "its turn" },
       { label: "Partition", wide: true, cell: (k) => String(k.partition) },
@@ -223,7 +223,7 @@ function keyTable(t) {
   const keys = t.parts.flatMap((p) => (p.blocking_keys ?? []).map((k) => ({ ...k, partition: p.partition })));
   return keys.length > 0 && panel("keys", "Blocking keys", "The keys with the most messages behind their first.",
     table("Blocking keys", [
-      { label: "Key", text: true, cell: (k) => named(k.key ?? "(hidden)", k.blocks_other_keys && tag("other keys wait too", "warn")) },
+      { label: "Key", text: true, cell: (k) => named(k.key ? verbatim(k.key) : "(hidden)", k.blocks_other_keys && tag("other keys wait too", "warn")) },
       { label: "Behind", cell: (k) => number(k.messages_behind) }, { label: "Failures", cell: (k) => number(k.failures) },
       { label: "Partition", wide: true, cell: (k) => String(k.partition) }, { label: "Offset", wide: true, cell: (k) => String(k.offset) },
     ], keys.sort((a, b) => b.messages_behind - a.messages_behind).slice(0, 10)));
@@ -250,7 +250,7 @@ function topicView(s) {
       t.delete_acked && " · deletes acked messages", t.max_size_bytes && " · size limit " + size(t.max_size_bytes),
       t.concurrency && ` · concurrency ${number(t.concurrency)}`, t.rate && " · rate " + t.rate,
       t.fair && " · fair", t.key_concurrency && ` · key concurrency ${number(t.key_concurrency)}`, t.key_rate && " · key rate " + t.key_rate,
-      t.weights && " · weights " + Object.entries(t.weights).map((pair) => pair.join("=")).join(", "),
+      t.weights && [" · weights ", Object.entries(t.weights).map(([key, weight], i) => [i && ", ", verbatim(key), "=" + weight])],
       t.tracked && " · tracked", t.ordered && " · ordered by key", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,
       t.dead_letter_topic && [", then ", topicLink(t.dead_letter_topic)],
       sources?.map((source, i) => [i ? ", " : " · dead letters of ", topicLink(source)]),
@@ -338,6 +338,7 @@ function arrive() {
 }
 
 function navigate() {
+  closeDialogs();
   const from = new URLSearchParams(location.hash.slice(1));
   view = Object.fromEntries(Object.entries(defaults).map(([key, value]) => [key, from.get(key) ?? value]));
   if (at("q").value.trim() !== view.q) at("q").value = view.q;
@@ -389,5 +390,6 @@ at("peek").onsubmit = (event) => {
 document.onpointermove = (event) => point(event) && show();
 document.onvisibilitychange = () => document.hidden || paused || update();
 window.onhashchange = navigate;
+window.onpagehide = closeDialogs;
 setInterval(showFreshness, 1000);
 navigate();

@@ -1,16 +1,11 @@
 // Peeking, sending, redriving and purging. All of them use the public API, which checks the grants.
-import { at, make, number, plural, request, requestBytes, size, span, tag } from "./ui.js";
+import { at, make, number, plural, request, requestBytes, size, span, tag, verbatim, visible } from "./ui.js";
 
 const peekCount = 20;
 const maxShown = 64 * 1024; // characters of a payload
 
 export const path = (topic, action = "") => "v1/topics/" + encodeURIComponent(topic.name) + action;
 const partitionsOf = async (topic) => JSON.parse(await request(path(topic))).partition_stats;
-
-// visible escapes control characters and the invisible ones that could reorder or hide text. As in
-// JSON, one beyond U+FFFF takes two escapes.
-export const visible = (text) => text.replace(/(?![\n\t])[\p{Cc}\p{Cf}\u2028\u2029]/gu,
-  (c) => c.replace(/./gs, (unit) => "\\u" + unit.charCodeAt(0).toString(16).padStart(4, "0")));
 
 const tokens = (json) => json.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g);
 
@@ -70,25 +65,31 @@ export function messageFields(m) {
   const fields = [
     ["Name", m.name], ["Stored", new Date(m.timestamp * 1000).toISOString().replace(".000", "")],
     [m.key_encoding ? "Key (base64)" : "Key", m.key], ["ID", m.id],
-    ["Failed in", dead?.topic], ["Reason", dead && `${dead.reason}, after ${plural(dead.failures, "failure")}`],
+    ["Failed in", dead && (dead.topic ?? "(hidden)")], ["Reason", dead && `${dead.reason}, after ${plural(dead.failures, "failure")}`],
     ["Last error", dead?.error ?? m.last_error],
     ...Object.entries(m.headers ?? {}).map(([name, value]) => ["Header " + name, value]),
     ...(m.attributes ?? []).map((a) => ["Attribute " + a.name, a.value]),
   ].filter(([, value]) => value !== undefined);
-  return make("dl", {}, fields.map(([name, value]) => [make("dt", {}, visible(name)), make("dd", {}, visible(value))]),
+  return make("dl", {}, fields.map(([name, value]) => [make("dt", {}, name), make("dd", {}, verbatim(value))]),
     make("dt", {}, `Payload (${kind})`),
     make("dd", {}, text.length > maxShown && make("p", { class: "dim" }, "This is only the beginning; narad replay prints all of it."),
-      make("pre", { class: kind, tabindex: "0" }, visible(text.slice(0, maxShown)))));
+      make("pre", { class: kind, tabindex: "0" }, text.slice(0, maxShown))));
 }
+
+// identity shows the key and the ID of a message, as far as it has them.
+export const identity = (m) => make("span", { class: "identity" },
+  [[m.key_encoding ? "key (base64)" : "key", m.key], ["ID", m.id]].map(([label, value]) =>
+    value && make("span", {}, label + " ", make("b", {}, verbatim(value)))));
 
 function message(m) {
   const [, line] = payloadOf(m), dead = m.dead_letter;
   return make("details", { class: "message" },
     make("summary", {},
       make("span", { class: "place" }, `partition ${m.partition} · offset ${m.offset}`),
-      make("code", {}, visible(line.slice(0, 300))),
+      make("code", {}, line.slice(0, 300)),
       dead && tag(dead.reason.replaceAll("_", " "), "warn"), m.acked && tag("acked"),
-      make("span", { class: "dim" }, span(Math.max(Date.now() / 1000 - m.timestamp, 1)) + " ago")),
+      make("span", { class: "dim" }, span(Math.max(Date.now() / 1000 - m.timestamp, 1)) + " ago"),
+      identity(m)),
     messageFields(m));
 }
 
@@ -140,13 +141,16 @@ export async function peek(topic) {
       (found.length ? " Some may be leased, or acked out of order." : "")));
 }
 
+// closeDialogs cancels the dialogs, because they must not outlive the page that they ask about.
+export const closeDialogs = () => document.querySelectorAll("dialog").forEach((box) => box.close());
+
 // dialog asks for confirmation, and resolves to the result of act, or to nothing if the user
 // cancels. An error stays in the dialog, with what the user has typed.
-export function dialog({ title, text, fields = [], verb, danger, ready = () => true, act }) {
+export function dialog({ title, text, subject, fields = [], verb, danger, ready = () => true, act }) {
   const error = make("p", { class: "bad", role: "alert" });
   const cancel = make("button", { type: "button" }, "Cancel");
   const go = make("button", { class: danger ? "danger" : "primary", type: "submit" }, verb);
-  const form = make("form", {}, make("h2", { id: "h-dialog" }, title), make("p", { class: "dim" }, text),
+  const form = make("form", {}, make("h2", { id: "h-dialog" }, title), subject, make("p", { class: "dim" }, text),
     fields.map(([label, input]) => make("label", {}, label, input)), error, make("div", { class: "buttons" }, cancel, go));
   const box = make("dialog", { "aria-labelledby": "h-dialog" }, form);
   const stop = new AbortController();
@@ -163,6 +167,7 @@ export function dialog({ title, text, fields = [], verb, danger, ready = () => t
     stop.signal.onabort = () => busy || resolve();
     form.onsubmit = async (event) => {
       event.preventDefault();
+      if (!box.open) return;
       busy = go.disabled = true;
       error.textContent = "";
       try {
@@ -244,7 +249,7 @@ export function purge(topic) {
     title: `Purge ${topic.name}`, verb: "Purge", danger: true,
     text: `This discards every message of the topic, including ${number(topic.waiting)} waiting and ${number(topic.leased)} leased` +
       `${topic.unavailable ? ", and those in its unavailable partitions" : ""}. Its settings stay. This cannot be undone.`,
-    fields: [["Type the topic's name to confirm", name]], ready: () => name.value === topic.name,
+    fields: [["Type the topic's name to confirm", name]], ready: () => name.value.trim() === topic.name,
     async act(_, progress) {
       progress("Purging…");
       await request(path(topic, "/purge"), {}, { method: "POST" });

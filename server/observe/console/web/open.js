@@ -1,11 +1,12 @@
 // The list of a topic's open messages, and the actions on them.
-import { at, make, number, plural, render, request, span, tag, toast } from "./ui.js";
-import { dialog, messageFields, note, path, visible } from "./messages.js";
+import { at, make, number, plural, render, request, span, tag, toast, verbatim } from "./ui.js";
+import { closeDialogs, dialog, identity, messageFields, note, path } from "./messages.js";
 
 const pageSize = 20;
 const maxPage = 1000;
 const maxGrouped = 10000; // dead letters that are read to group them
 const maxGroups = 8;
+const maxNamed = 3; // messages that a question shows
 const unknownErrors = "Some failed messages have no known error, and are left out. The Retrying tab has them.";
 
 // The tabs, and whether a topic can have such messages.
@@ -23,7 +24,7 @@ const actions = {
   },
   run: {
     label: "Run now", verb: "Run", done: "Made due:", right: "purge",
-    suits: (t, state) => t.tracked && !t.dead_letter_sources && state !== "blocked" && state !== "dying",
+    suits: (t, state) => t.tracked && !t.takes_dead_letters && state !== "blocked" && state !== "dying",
     text: "This ends a message's delay or backoff, and puts it first in its partition.",
   },
   "dead-letter": {
@@ -97,16 +98,37 @@ const actionButtons = (state, onclick, suffix = "") => make("div", { class: "act
     button(suffix ? (a.verb ?? a.label) + suffix : a.label, () => onclick(id),
       { "data-act": id, disabled: !topic.may[a.right] && "", title: !topic.may[a.right] && "You lack the grant for this" })));
 
+const preview = (m) => make("code", {}, m.payload_text ?? "binary data");
+
+// The parts of a filter other than its tab, and the words for each.
+const conditions = { id: "the ID", key: "the key", error: "an error that contains", source: "the source", group: "the error" };
+
+// describeFilter puts the filter into words, so that none of it is ever out of sight. It returns
+// nothing for an empty one.
+function describeFilter() {
+  const parts = Object.entries(conditions).filter(([name]) => filter[name]).map(([name, words]) => [`with ${words} “`, verbatim(filter[name]), "”"]);
+  if (filter.group === "") parts.push("without an error text");
+  if (filter.state) parts.unshift(`in the tab ${tabs.find(([state]) => state === filter.state)[1]}`);
+  return parts.length > 0 && ["Only those ", parts.map((part, i) => [i && " and ", part]), "."];
+}
+
+function clearFilter() {
+  filter = {};
+  at("open-search").reset();
+  list();
+}
+
 function row(m) {
   const failures = m.dead_letter?.failures ?? m.failures, body = make("div");
   const details = make("details", { class: "message" },
     make("summary", {},
       tag(m.state, { retrying: "warn", dying: "bad" }[m.state]),
-      make("code", {}, visible(m.payload_text ?? "binary data")),
+      preview(m),
       make("span", { class: "dim" }, [failures && plural(failures, "failure"),
         m.due_in_ms && (m.state === "leased" ? "expires in " : "due in ") + span(m.due_in_ms / 1000),
         span(Math.max(m.age_ms / 1000, 1)) + " old"].filter((x) => x).join(" · ")),
-      errorOf(m) && make("span", { class: "error" }, visible(errorOf(m)))),
+      identity(m),
+      errorOf(m) && make("span", { class: "error" }, errorOf(m))),
     body);
   const route = path(topic, "/messages/" + m.name);
   details.ontoggle = async () => details.open && body.replaceChildren(await request(route).then(
@@ -121,10 +143,11 @@ async function showMore(search) {
   if (replaced.aborted) return;
   at("open-rows").append(...search.found.slice(before, before + pageSize).map(row));
   const shown = at("open-rows").childElementCount, more = !search.ended || search.found.length > shown;
-  const filtered = Object.values(filter).some((v) => v) || filter.group === "";
+  const filtered = describeFilter();
   at("open-foot").replaceChildren(...search.missing.map((text) => note(text, "bad")),
     make("div", { class: "foot named" },
-      make("span", { class: "dim" }, `${plural(shown, "message")}${more ? " so far" : ""}, as of ${new Date().toLocaleTimeString()}.`),
+      make("span", { class: "dim" }, `${plural(shown, "message")}${more ? " so far" : ""}, as of ${new Date().toLocaleTimeString()}. `, filtered),
+      filtered && button("Clear filter", clearFilter, { id: "open-clear" }),
       more && button("Show more", () => showMore(search), { id: "open-more" }),
       filtered && shown && actionButtons(filter.state, actOnAll, " all…")));
 }
@@ -134,10 +157,12 @@ async function showGroups() {
   await search.until(maxGrouped, replaced).catch(() => {}); // the list reports the error
   if (replaced.aborted) return;
   const groups = [...Map.groupBy(search.found, errorOf)].sort(([, a], [, b]) => b.length - a.length);
+  const emptied = filter.group !== undefined && search.ended && !groups.some(([error]) => error === filter.group);
+  if (emptied) return list({ group: undefined });
   const limits = [groups.length > maxGroups && `The ${maxGroups} commonest of ${number(groups.length)} errors.`,
     !search.ended && `Counted among the first ${number(search.found.length)}.`].filter((x) => x).join(" ");
   at("open-groups").replaceChildren(...groups.slice(0, maxGroups).map(([error, letters]) =>
-    button([make("b", {}, number(letters.length)), make("span", {}, visible(error) || "without an error text")],
+    button([make("b", {}, number(letters.length)), make("span", {}, error || "without an error text")],
       () => list({ group: filter.group === error ? undefined : error }), { "aria-pressed": String(filter.group === error) })),
   ...(limits ? [make("p", { class: "dim" }, limits)] : []));
 }
@@ -151,7 +176,7 @@ export function list(change = {}) {
   if (!topic?.may.peek) return at("open-foot").replaceChildren(note("Listing messages needs the consume grant."));
   showTabs();
   showMore(new Search(filter));
-  if (topic.dead_letter_sources) showGroups();
+  if (topic.takes_dead_letters) showGroups();
 }
 
 function showTabs() {
@@ -165,12 +190,11 @@ export function showOpen(t) {
   const changed = t?.name !== topic?.name;
   topic = t;
   at("open").hidden = !t;
-  if (t) at("h-open").textContent = t.dead_letter_sources ? "Dead letters" : "Open messages";
+  if (t) at("h-open").textContent = t.takes_dead_letters ? "Dead letters" : "Open messages";
   if (!changed) return t && showTabs();
-  filter = {};
-  at("open-search").reset();
+  closeDialogs();
   at("open-groups").replaceChildren();
-  list();
+  clearFilter();
 }
 
 // actOnAll counts what matches the filter, and then offers to act on exactly those messages.
@@ -179,16 +203,22 @@ async function actOnAll(id) {
   const counted = await withProgress(search, Infinity);
   if (replaced.aborted) return;
   at("open-foot").replaceChildren(...foot);
-  if (counted) await act(id, search.found, search);
+  if (counted) await act(id, search.found, search, describeFilter());
   else toast(search.missing.join(" "));
 }
 
-async function act(id, messages, { missing = [], stopped = [] } = {}) {
+// subjectOf shows which messages a question is about.
+const subjectOf = (messages, filtered) => make("div", { class: "subject" },
+  filtered && make("p", {}, filtered),
+  messages.slice(0, maxNamed).map((m) => make("p", {}, identity(m), preview(m))),
+  messages.length > maxNamed && make("p", { class: "dim" }, `and ${number(messages.length - maxNamed)} more`));
+
+async function act(id, messages, { missing = [], stopped = [] } = {}, filtered = false) {
   const a = actions[id], route = path(topic, "/messages/" + id), force = make("input", { type: "checkbox" });
   let left = messages.map((m) => m.name), done = 0;
   const result = await dialog({
     title: `${a.verb ?? a.label} ${messages.length === 1 ? "message " + left[0] : plural(left.length, "message")}`,
-    text: [a.text, ...missing].join(" "), verb: a.label, danger: a.danger,
+    subject: subjectOf(messages, filtered), text: [a.text, ...missing].join(" "), verb: a.label, danger: a.danger,
     fields: topic.may.purge ? [["Even if it is leased. Its worker is not stopped.", force]] : [],
     async act(cancelled, progress) {
       const failed = new Map(), finished = new Set();
@@ -224,5 +254,7 @@ at("open-tabs").onclick = ({ target: { dataset: { state } } }) => state !== unde
 at("open-search").onsubmit = (event) => {
   event.preventDefault();
   filter = { state: filter.state ?? "" };
-  list({ [at("open-by").value]: at("open-text").value });
+  list({ [at("open-by").value]: at("open-text").value.trim() });
 };
+// Emptying the field ends its search, which would otherwise go on with nothing to show for it.
+at("open-text").oninput = () => at("open-text").value === "" && at("open-search").requestSubmit();

@@ -1,9 +1,28 @@
 // Elements, formats, charts and requests. Whatever comes from the server becomes a text node or an
-// attribute, never markup.
+// attribute, never markup, and its invisible characters become escapes.
 
 export const at = (id) => document.getElementById(id);
 
-const shown = (children) => children.flat(Infinity).filter((c) => c);
+// The invisible characters that belong to the spelling of what surrounds them.
+const joiningScripts = ["Arab", "Syrc", "Nkoo", "Mong", "Deva", "Beng", "Guru", "Gujr", "Orya", "Taml", "Telu", "Knda", "Mlym", "Sinh", "Mymr", "Khmr"];
+const joining = `[${joiningScripts.map((script) => `\\p{scx=${script}}`).join("")}]`;
+const rightToLeft = /[\p{scx=Arab}\p{scx=Hebr}\p{scx=Syrc}\p{scx=Thaa}]/u.source;
+const spelling = [
+  /(?<=\p{Extended_Pictographic}[\ufe0f\p{Emoji_Modifier}]?)\u200d(?=\p{Extended_Pictographic})/u.source, // joined emoji
+  /\u{1f3f4}\u{e0067}\u{e0062}[\u{e0061}-\u{e007a}]{3}\u{e007f}/u.source, // the flags of England, Scotland and Wales
+  `(?<=${joining})[\\u200c\\u200d]`, // as in Persian and Hindi
+  `(?<=${rightToLeft})[\\u200e\\u200f\\u061c]|[\\u200f\\u061c](?=${rightToLeft})`, // marks of direction, which override no letter
+  /[\u0600-\u0605\u06dd\u070f\u08e2]/u.source, // Arabic and Syriac signs, which do have a shape
+];
+const invisible = new RegExp(`(${spelling.join("|")})|(?![\\n\\t])[\\p{Cc}\\p{Cf}\\u2028\\u2029]`, "gu");
+
+// visible escapes control characters and the invisible ones that could reorder or hide text. As in
+// JSON, one beyond U+FFFF takes two escapes.
+export const visible = (text) => text.replace(invisible, (c, spelled) =>
+  spelled ?? c.replace(/./gs, (unit) => "\\u" + unit.charCodeAt(0).toString(16).padStart(4, "0")));
+
+// All text of the page passes through here.
+const shown = (children) => children.flat(Infinity).filter((c) => c).map((c) => (typeof c === "string" ? visible(c) : c));
 
 function build(e, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
@@ -37,9 +56,12 @@ export function render(parent, ...children) {
 
 export const tag = (text, kind = "") => make("span", { class: "tag " + kind }, text);
 
+// verbatim shows a user's text in its own direction, so that it cannot reorder its neighbours.
+export const verbatim = (text) => make("bdi", {}, text);
+
 // toast reports the result of an action for a while.
 export function toast(text) {
-  at("toast").textContent = text;
+  at("toast").textContent = text = visible(text);
   setTimeout(() => at("toast").textContent === text && at("toast").replaceChildren(), 10000);
 }
 
