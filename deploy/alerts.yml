@@ -227,7 +227,7 @@ groups:
             Free space, shorten retention, or add capacity soon. Nodes younger than six hours are
             ignored, because their disk usage has not levelled off yet.
       - alert: A topic is near its size limit
-        expr: 'sum by (topic) (narad_topic_bytes) > 0.8 * max by (topic) (narad_topic_max_size_bytes) or sum by (topic) (rate(narad_produce_rejections_total{reason="size_limit"}[2m])) > 0'
+        expr: 'max by (topic) (narad_topic_problem{problem=~"full|nearly_full"}) == 1'
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -236,7 +236,7 @@ groups:
             the topic delete its acked messages, or raise `--max-size`.
           runbook: docs/operations/size-limit.md#when-a-topic-is-full
       - alert: Acked messages are pinned
-        expr: 'sum by (topic) (narad_partition_pinned_bytes) > 1e9'
+        expr: 'max by (topic) (narad_topic_problem{problem="pinned"}) == 1'
         for: 30m
         labels: {severity: ticket}
         annotations:
@@ -245,26 +245,34 @@ groups:
             keeps them on the disk, most often a child that is behind.
           runbook: docs/operations/delete-acked.md#what-is-pinned-and-why
       - alert: Consumers are behind
-        expr: 'max by (topic) (narad_oldest_unconsumed_message_age_seconds) > 600 unless on (topic) sum without (limit) (count_over_time(narad_partition_waiting_for_limit[10m])) > count_over_time(narad_oldest_unconsumed_message_age_seconds[10m]) / 4'
+        expr: 'max by (topic) (narad_topic_problem{problem="behind"}) == 1'
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: >-
             Add consumers, or find out why they are failing: `narad_leases_ended_total` shows the
-            causes. If a topic expires its messages, set this alert's threshold well below its
-            retention. It leaves out a topic that has waited for one of its limits for a quarter of
-            the time.
+            causes. The oldest message has waited for ten minutes, and not mostly for one of the
+            topic's limits. If the topic expires its messages, keep this alert's `for` well below
+            its retention.
+      - alert: Jobs are failing
+        expr: 'max by (topic) (narad_topic_problem{problem="failing"}) == 1'
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: >-
+            Nearly all deliveries of the topic fail. `narad message ls TOPIC --state retrying` shows
+            the errors.
       - alert: A job has been running for an hour
-        expr: 'max by (topic) (narad_oldest_lease_age_seconds) > 3600'
+        expr: 'max by (topic) (narad_topic_problem{problem="long_job"}) == 1'
         for: 0s
         labels: {severity: ticket}
         annotations:
           summary: >-
             Its worker keeps extending the lease, so the job may hang, and it holds a place of any
             concurrency. Find it with `narad message ls TOPIC --state leased`, and give the worker a
-            `--timeout`. Set this alert's threshold above your longest job.
+            `--timeout`. If your jobs take longer, raise this alert's `for`.
       - alert: A paused topic is about to lose messages
-        expr: 'max by (topic) (narad_topic_paused_expiring_partitions) > 0'
+        expr: 'max by (topic) (narad_topic_problem{problem="expiring"}) == 1'
         for: 0s
         labels: {severity: page}
         annotations:
@@ -273,7 +281,7 @@ groups:
             --retention`). The topic expires its messages, and the oldest unacked ones have less than
             a quarter of the retention left.
       - alert: Retention is removing unconsumed messages
-        expr: 'max by (topic) (narad_consumer_dropped_messages and narad_consumer_frontier >= 0) > 0'
+        expr: 'max by (topic) (narad_topic_problem{problem="lost",level="severe"}) == 1'
         for: 10m
         labels: {severity: page}
         annotations:
@@ -311,7 +319,7 @@ groups:
             and run `narad redrive`. If that topic expires its messages, as an SQS queue does, do so
             within its retention.
       - alert: Dying messages are stuck
-        expr: 'min_over_time(narad_dying_messages[5m]) > 0 unless on (instance, topic) increase(narad_dead_letters_total[5m]) > 0'
+        expr: 'max by (topic) (narad_topic_problem{problem="dying"}) == 1'
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -383,7 +391,7 @@ groups:
             A partition's directory was removed or replaced while the node was running, so its acks
             are not being stored. Restart the node, and find out what is modifying its files.
       - alert: A partition is blocked by one message
-        expr: 'max by (topic) (narad_partition_stalled_seconds) > 0'
+        expr: 'max by (topic) (narad_topic_problem{problem="stalled"}) == 1'
         for: 1m
         labels: {severity: page}
         annotations:
@@ -392,13 +400,13 @@ groups:
             partition delivers nothing else, and the retention may remove what waits.
           runbook: docs/operations/troubleshooting.md#one-message-blocks-a-partition
       - alert: A job has been open for a day
-        expr: 'max by (topic) (narad_oldest_returned_message_age_seconds) > 86400'
+        expr: 'max by (topic) (narad_topic_problem{problem="long_open",level="severe"}) == 1'
         for: 0s
         labels: {severity: ticket}
         annotations:
           summary: >-
             Its workers keep failing it or putting it off, and its topic does not expire it.
-            `narad cluster status` names it. Fix the worker, remove the job, or give the topic a
+            `narad topic info` names it. Fix the worker, remove the job, or give the topic a
             dead-letter topic.
           runbook: docs/operations/troubleshooting.md#a-job-never-finishes
       - alert: A poller is stuck

@@ -19,6 +19,7 @@ type series = map[string]string
 // Most faults begin at minute 5.
 const (
 	raised   = "0x4 1x70"
+	appears  = "_x5 1x70"
 	lowered  = "1x4 0x70"
 	counting = "0x4 60+60x70"
 )
@@ -85,55 +86,42 @@ var alertCases = map[string]struct {
 		`narad_data_dir_available_bytes{instance="small"}`: "4e9x20",
 		`narad_data_dir_capacity_bytes{instance="small"}`:  "8e9x20",
 	}},
-	"Acked messages are pinned": {30, series{`narad_partition_pinned_bytes{topic="t"}`: "2000000000x40"}},
-	// No node has 80 % by itself.
-	"A topic is near its size limit": {5, series{
-		`narad_topic_bytes{topic="t",node="a"}`:          "500x10",
-		`narad_topic_bytes{topic="t",node="b"}`:          "400x10",
-		`narad_topic_max_size_bytes{topic="t",node="a"}`: "1000x10",
-		`narad_topic_max_size_bytes{topic="t",node="b"}`: "1000x10",
+	"Acked messages are pinned": {35, series{`narad_topic_problem{instance="a",topic="t",problem="pinned",level="warning"}`: appears}},
+	// It hovers at the limit.
+	"A topic is near its size limit": {10, series{
+		`narad_topic_problem{instance="a",topic="t",problem="nearly_full",level="warning"}`: "_x5 1 1 stale",
+		`narad_topic_problem{instance="a",topic="t",problem="full",level="severe"}`:         "_x7 1x20",
 	}},
 	// It loses 100 MB a minute, and is ignored for the first six hours.
 	"The disk will be full in a day": {390, series{`narad_data_dir_available_bytes`: "100000000000-100000000x400"}},
-	// One topic meets its limit only now and then. The other waits for it, in one of its partitions.
-	"Consumers are behind": {21, series{
-		`narad_oldest_unconsumed_message_age_seconds{topic="t",partition="0"}`:          "0+60x30",
-		`narad_partition_waiting_for_limit{topic="t",partition="0",limit="rate"}`:       "_x14 1 stale",
-		`narad_oldest_unconsumed_message_age_seconds{topic="limited",partition="0"}`:    "0+120x30",
-		`narad_oldest_unconsumed_message_age_seconds{topic="limited",partition="1"}`:    "0+120x30",
-		`narad_partition_waiting_for_limit{topic="limited",partition="0",limit="rate"}`: "1x12 stale 1x17",
+	// Every node reports the verdict, and one restarts.
+	"Consumers are behind": {15, series{
+		`narad_topic_problem{instance="a",topic="t",problem="behind",level="warning"}`:     "_x5 1x4 stale _ 1x20",
+		`narad_topic_problem{instance="b",topic="t",problem="behind",level="warning"}`:     appears,
+		`narad_topic_problem{instance="a",topic="other",problem="paused",level="warning"}`: "1x30",
 	}},
-	"A job has been running for an hour": {61, series{`narad_oldest_lease_age_seconds{topic="t",partition="0"}`: "0+60x70"}},
+	"Jobs are failing":                   {20, series{`narad_topic_problem{instance="a",topic="t",problem="failing",level="warning"}`: appears}},
+	"A job has been running for an hour": {5, series{`narad_topic_problem{instance="a",topic="t",problem="long_job",level="warning"}`: appears}},
 	"Retention is removing unconsumed messages": {15, series{
-		`narad_consumer_dropped_messages{topic="t",partition="0"}`:      raised,
-		`narad_consumer_frontier{topic="t",partition="0"}`:              "7x20",
-		`narad_consumer_dropped_messages{topic="unread",partition="0"}`: "9x20",
-		`narad_consumer_frontier{topic="unread",partition="0"}`:         "-1x20",
+		`narad_topic_problem{instance="a",topic="t",problem="lost",level="severe"}`:       appears,
+		`narad_topic_problem{instance="a",topic="unread",problem="lost",level="warning"}`: "1x30",
 	}},
-	"A paused topic is about to lose messages": {5, series{
-		`narad_topic_paused_expiring_partitions{instance="a",topic="t"}`:     raised,
-		`narad_topic_paused_expiring_partitions{instance="b",topic="t"}`:     raised,
-		`narad_topic_paused_expiring_partitions{instance="a",topic="young"}`: "0x20",
-	}},
-	"Consumers have skipped removed messages": {5, series{`narad_consumer_retention_skipped_messages_total{topic="t",partition="0"}`: raised}},
-	"Dead letters are arriving":               {5, series{`narad_dead_letters_total{topic="t",reason="rejected"}`: raised}},
-	"Dying messages are stuck": {30, series{
-		`narad_dying_messages{instance="a",topic="t",partition="0"}`:         "_x25 1x20",
-		`narad_dead_letters_total{instance="a",topic="t",reason="rejected"}`: "3x40",
-	}},
-	"A ledger cannot be written": {6, series{`narad_ledger_failing{topic="t",partition="0"}`: raised}},
-	"The WAL backlog is growing": {10, series{`narad_ingress_dispatch_backlog_records`: "0+12000x20"}},
-	"A partition is unavailable": {10, series{`narad_parked_logs`: raised}},
-	"A message matches no topic": {5, series{`narad_dispatch_held_records_total`: raised}},
+	"A paused topic is about to lose messages": {5, series{`narad_topic_problem{instance="a",topic="t",problem="expiring",level="severe"}`: appears}},
+	"Consumers have skipped removed messages":  {5, series{`narad_consumer_retention_skipped_messages_total{topic="t",partition="0"}`: raised}},
+	"Dead letters are arriving":                {5, series{`narad_dead_letters_total{topic="t",reason="rejected"}`: raised}},
+	"Dying messages are stuck":                 {10, series{`narad_topic_problem{instance="a",topic="t",problem="dying",level="warning"}`: appears}},
+	"A ledger cannot be written":               {6, series{`narad_ledger_failing{topic="t",partition="0"}`: raised}},
+	"The WAL backlog is growing":               {10, series{`narad_ingress_dispatch_backlog_records`: "0+12000x20"}},
+	"A partition is unavailable":               {10, series{`narad_parked_logs`: raised}},
+	"A message matches no topic":               {5, series{`narad_dispatch_held_records_total`: raised}},
 	"Consumer state syncs are lagging": {10, series{
 		`narad_committer_oldest_unpersisted_ack_seconds{instance="a",stage="disk"}`: "1x4 11x20",
 	}},
-	"Consumer state is not being written": {5, series{`narad_committer_stranded_partitions_total`: raised}},
-	// The blocking message keeps being redelivered, and the topic's other partition keeps working.
-	"A partition is blocked by one message": {6, series{`narad_partition_stalled_seconds{topic="t",partition="0"}`: "_x5 35+60x20"}},
+	"Consumer state is not being written":   {5, series{`narad_committer_stranded_partitions_total`: raised}},
+	"A partition is blocked by one message": {6, series{`narad_topic_problem{instance="a",topic="t",problem="stalled",level="severe"}`: appears}},
 	"A job has been open for a day": {5, series{
-		`narad_oldest_returned_message_age_seconds{topic="t",partition="0"}`:     "86160+60x20",
-		`narad_oldest_returned_message_age_seconds{topic="young",partition="0"}`: "0+60x20",
+		`narad_topic_problem{instance="a",topic="t",problem="long_open",level="warning"}`: "1x4 stale",
+		`narad_topic_problem{instance="a",topic="t",problem="long_open",level="severe"}`:  appears,
 	}},
 	"A poller is stuck": {6, series{`narad_poller_last_success_timestamp_seconds{loop="vitals"}`: "0+60x4 240x9"}},
 	"High HTTP error rate": {15, series{
@@ -241,7 +229,7 @@ var counterHistories = map[string]struct {
 }
 
 // sustained are the alerts on counters that are about a rate, for which a first sample says nothing.
-var sustained = []string{"A topic is near its size limit", "Dying messages are stuck", "High HTTP error rate"}
+var sustained = []string{"High HTTP error rate"}
 
 // An alert on a counter fires even if Prometheus has never seen that counter rise.
 func TestAlertsOnCountersThatBeginAboveZero(t *testing.T) {
