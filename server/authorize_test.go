@@ -285,7 +285,10 @@ func TestDeadLetterHidesItsSource(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, n.engine.Apply("secret", d.Handle, private.Action{Op: private.OpNack}))
 	}
-	eve, admin := withEve(n), basic("admin", "root-secret")
+	secure(t, n)
+	eve, admin := basic("eve", "p"), basic("admin", "root-secret")
+	user := `{"username":"eve","password":"p","grants":[{"action":"consume","patterns":["open-dead"]}]}`
+	require.Equal(t, 201, n.do("POST", "/v1/users", []byte(user), asClient, admin).status)
 	get := func(user, path string) reply { return n.do("GET", "/v1/topics/open-dead"+path, nil, asClient, user) }
 	var page struct {
 		Messages []struct {
