@@ -20,6 +20,8 @@ import (
 
 	"narad/client"
 	"narad/cmd/narad/worker"
+	"narad/internal/textfile"
+	"narad/server/declare/flagtext"
 )
 
 // defaultDrain leaves time to end the jobs and release them within the 10 s of "docker stop".
@@ -139,6 +141,9 @@ func (a *app) workCommand() *cobra.Command {
 	f.StringVar(&w.metricsAddr, "metrics-addr", "",
 		"serve /healthz, /readyz and /metrics at this host:port, without a login (default: none)")
 	f.StringVar(&w.logFormat, "log-format", "text", "log format: text or json")
+	flagtext.ZeroIs(f, "timeout", "unlimited")
+	flagtext.ZeroIs(f, "idle-timeout", "never")
+	flagtext.EmptyIs(f, "metrics-addr", "none")
 	return cmd
 }
 
@@ -240,6 +245,9 @@ func (a *app) newJobHandler(
 	return endpoint, nil
 }
 
+// maxHeaderFile is the size in bytes of the largest file for --header.
+const maxHeaderFile = 64 << 10
+
 // parseRequestHeaders parses the values of --header. Its errors do not quote them, as they may be
 // secrets.
 func parseRequestHeaders(values []string) (http.Header, error) {
@@ -247,11 +255,14 @@ func parseRequestHeaders(values []string) (http.Header, error) {
 	for _, text := range values {
 		lines := []string{text}
 		if path, ok := strings.CutPrefix(text, "@"); ok {
-			content, err := os.ReadFile(path)
+			content, err := textfile.ReadFile(path, maxHeaderFile)
 			if err != nil {
 				return nil, err
 			}
-			lines = strings.Split(strings.TrimSpace(string(content)), "\n")
+			isBlank := func(line string) bool { return strings.TrimSpace(line) == "" }
+			if lines = slices.DeleteFunc(strings.Split(string(content), "\n"), isBlank); len(lines) == 0 {
+				return nil, fmt.Errorf("%s has no header", path)
+			}
 		}
 		for _, line := range lines {
 			name, value, ok := strings.Cut(line, ":")
