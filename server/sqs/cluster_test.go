@@ -99,7 +99,7 @@ func TestReplicatedQueues(t *testing.T) {
 	require.NoError(t, err)
 	cluster, err := testcluster.Launch(testcluster.Config{
 		Binary: binary, Dir: t.TempDir(), Nodes: 3,
-		Env: []string{"NARAD_SQS_ADDR=127.0.0.1:0", "NARAD_SQS_REPLICAS=3"},
+		Env: []string{"NARAD_SQS_ADDR=127.0.0.1:0"},
 	})
 	require.NoError(t, err)
 	defer cluster.Close()
