@@ -178,7 +178,7 @@ func (r *run) attachAndDetach(i int, pause func()) {
 		return
 	}
 	c.detaching = r.now()
-	if r.any().client.Detach(ctx, parent, c.name) == nil && r.era.Load() == era {
+	if r.any().client.ForceDetach(ctx, parent, c.name) == nil && r.era.Load() == era {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		c.unlinked = r.now()
