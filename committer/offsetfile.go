@@ -20,7 +20,7 @@ func (c *Committer) offsetFileStep(p *consumerFile) {
 // writeOffsetFile writes the durable frontier to consumer.offset.
 //
 // The file is synced only after 30 s without a change, and on Close. That is enough because
-// readers take the larger frontier of the two files, and consumer.ahead has it (COM-32).
+// recovery takes the frontier from consumer.ahead (COM-32).
 //
 // If p.offsetExact is set, the file already holds the frontier and only the sync is outstanding.
 func (c *Committer) writeOffsetFile(p *consumerFile) {

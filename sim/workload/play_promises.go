@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/ledger"
@@ -110,6 +111,7 @@ func (n *node) noteReports(v engine.Event) {
 // isDispensable reports whether a node must keep working if this file is damaged (INV-36).
 func isDispensable(file string) bool {
 	return path.Ext(file) == ".idx" || path.Base(file) == ledger.EndName ||
+		path.Base(file) == committer.OffsetFile ||
 		slices.Contains([]string{cleanMark, "data/clock", "data/lock", "data/reserve", "data/scrub"}, file)
 }
 
@@ -160,7 +162,7 @@ func (p *player) noteOnlyCopy(t damage, topic string) {
 		Kind: history.Corrupt, Node: n.name, Start: n.history.now(), End: n.history.now(),
 		Partitions: hit, Messages: lost.names(),
 	}
-	if name := path.Base(t.path); strings.HasPrefix(name, "consumer.") || strings.HasPrefix(name, "ledger") {
+	if name := path.Base(t.path); name == committer.AheadFile || strings.HasPrefix(name, "ledger") {
 		fault.Kind, fault.LedgerOnly = history.CorruptState, strings.HasPrefix(name, "ledger")
 		// A running process keeps appending after the damaged bytes, so its later acks may be lost
 		// too.

@@ -244,7 +244,7 @@ type Consumers struct {
 	Ahead          int    `json:"ahead"`    // settled offsets above the frontier
 	AheadFrontier  *int64 `json:"ahead_frontier,omitempty"`
 	OffsetFrontier *int64 `json:"offset_frontier,omitempty"`
-	Wins           string `json:"wins"` // the file with the higher frontier, "both" or "none"
+	Wins           string `json:"wins"` // the file whose frontier is used, "both" or "none"
 	Waiting        int64  `json:"waiting"`
 	// Tracked is set if the counts come from a ledger. They are then as of its last write, and
 	// Waiting includes neither Delayed nor Dying.
