@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/client"
 	"narad/cluster/health"
 	"narad/engine"
 	"narad/engine/ledger"
@@ -141,4 +142,31 @@ func TestStatusNamesBlockingKeys(t *testing.T) {
 	onlyRead := func(a auth.Action, _, _ string) bool { return a == auth.Read }
 	s = askData(t, r, "topic=jobs", onlyRead)
 	require.Equal(t, []private.Blocker{{Behind: 2}}, s.Topic.Parts[0].Blockers)
+}
+
+// Deleting a job is no sign of a consumer, nor of a success.
+func TestDeletionLeavesTheVerdict(t *testing.T) {
+	r := newRig(t, Config{})
+	spec := engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true}
+	_, err := r.e.CreateTopic(spec)
+	require.NoError(t, err)
+	r.produce("jobs", 0, 20)
+	for range 12 {
+		later := private.Action{Op: private.OpNackAfter, For: time.Hour}
+		require.NoError(t, r.e.Apply("jobs", r.consume("jobs", 0).Handle, later))
+	}
+	r.sample()
+
+	api, err := client.New(r.serve(nil).URL, client.Options{})
+	require.NoError(t, err)
+	defer api.Close()
+	for m, err := range api.OpenMessages(t.Context(), "jobs", client.MessageFilter{All: true}) {
+		require.NoError(t, err)
+		require.NoError(t, api.DeleteMessages(t.Context(), "jobs", []string{m.Name}, client.ActionOptions{})[0])
+		break
+	}
+	r.sample()
+	notes := askData(t, r, "topic=jobs", everything).Topic.Notes
+	require.Contains(t, notes, health.TopicProblem{Kind: health.Failing, Text: "jobs are failing"})
+	require.EqualValues(t, rateStep.Milliseconds(), r.console.Signs(&r.m.Topics()[0]).SinceConsumerMs)
 }

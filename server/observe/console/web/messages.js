@@ -79,7 +79,7 @@ export function messageFields(m) {
 // identity shows the key and the ID of a message, as far as it has them.
 export const identity = (m) => make("span", { class: "identity" },
   [[m.key_encoding ? "key (base64)" : "key", m.key], ["ID", m.id]].map(([label, value]) =>
-    value && make("span", {}, label + " ", make("b", {}, verbatim(value)))));
+    value && make("span", {}, label + " ", make("strong", {}, verbatim(value)))));
 
 function message(m) {
   const [, line] = payloadOf(m), dead = m.dead_letter;
