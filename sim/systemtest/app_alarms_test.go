@@ -186,6 +186,18 @@ func (w *alarmWatch) checkDisks(p *process) {
 var thresholdAlert = regexp.MustCompile(
 	`alert: (.*)\n +expr: '(?:(?:max|min|sum)(?: by \(\w+\) )?\()?(narad_\w+)(\{.*\})?\)? (>|==) (\w+)'`)
 
+var labelMatcher = regexp.MustCompile(`(\w+)=~?"(.*?)"`)
+
+// hasLabels reports whether a series satisfies the positive matchers of a selector.
+func hasLabels(series, selector string) bool {
+	for _, m := range labelMatcher.FindAllStringSubmatch(selector, -1) {
+		if !must(regexp.MatchString(`[{,]`+m[1]+`="(`+m[2]+`)"`, series)) {
+			return false
+		}
+	}
+	return true
+}
+
 // checkAlerts checks that the condition of no such alert holds in a cluster at rest.
 func (w *alarmWatch) checkAlerts() {
 	alerts := thresholdAlert.FindAllStringSubmatch(string(must(os.ReadFile("../../deploy/alerts.yml"))), -1)
@@ -198,7 +210,7 @@ func (w *alarmWatch) checkAlerts() {
 			name, _, _ := strings.Cut(series, "{")
 			for _, m := range alerts {
 				alert, gauge, labels, operator, threshold := m[1], m[2], m[3], m[4], m[5]
-				if name != gauge || !strings.HasSuffix(series, labels) {
+				if name != gauge || !hasLabels(series, labels) {
 					continue
 				}
 				excess := must(strconv.ParseFloat(value, 64)) - must(strconv.ParseFloat(threshold, 64))
