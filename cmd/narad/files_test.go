@@ -141,3 +141,9 @@ func TestPubReadsItsInputAsBytes(t *testing.T) {
 	}
 	require.ElementsMatch(t, []string{job, job, "-", "@ann"}, payloads)
 }
+
+func TestNewPasswordMustBeUTF8(t *testing.T) {
+	server := served(t)
+	require.Contains(t, narad("", "user", "add", "ann", "--user-password=caf\xe9", server).stderr, "not UTF-8")
+	require.Contains(t, narad("caf\xe9\n", "user", "add", "ann", "--user-password-stdin", server).stderr, "not UTF-8")
+}

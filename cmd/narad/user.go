@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -69,6 +70,8 @@ func (a *app) newPassword(cmd *cobra.Command, flag string, fromStdin bool) (stri
 	switch {
 	case given != nil && given.Changed && fromStdin:
 		return "", usagef("use --%s or --%s-stdin, not both", flag, flag)
+	case given != nil && given.Changed && !utf8.ValidString(given.Value.String()):
+		return "", usagef("--%s is not UTF-8", flag) // JSON would carry another password
 	case given != nil && given.Changed:
 		return given.Value.String(), nil
 	case fromStdin:
@@ -81,6 +84,9 @@ func (a *app) newPassword(cmd *cobra.Command, flag string, fromStdin bool) (stri
 	}
 	if first == "" {
 		return "", usagef("no new password given: pass it with --%s-stdin", flag)
+	}
+	if !utf8.ValidString(first) {
+		return "", errors.New("the password is not UTF-8; check the terminal's encoding")
 	}
 	second, err := a.askPassword("Repeat the password: ")
 	if err == nil && first != second {

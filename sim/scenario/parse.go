@@ -50,8 +50,10 @@ func Parse(file, text string) (*Scenario, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s, %w", file, err)
 	}
+	// A comment must end at any line break, or it would swallow the steps after it.
+	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(decoded))
 	p := newParser(file)
-	for i, line := range strings.Split(string(decoded), "\n") {
+	for i, line := range strings.Split(text, "\n") {
 		st := &Step{Line: i + 1, Count: 1}
 		st.Partition = engine.AnyPartition
 		if err := p.line(st, line); err != nil {
@@ -175,7 +177,9 @@ func (p *parser) flags(w word, st *Step, args []string) (rest []string, err erro
 		}
 		switch f.Value.Type() {
 		case "duration":
-			_, err = parseDuration(value)
+			if value != terms.Forever { // only the flags that know it accept it
+				_, err = parseDuration(value)
+			}
 		case "int", "int64":
 			_, err = parseCount(value)
 		}

@@ -282,3 +282,15 @@ func TestAimIsDroppedAfterItsTime(t *testing.T) {
 	require.Empty(t, findings(t, fmt.Sprintf(text, "sleep 2s", "ok"), 2))
 	require.Empty(t, findings(t, fmt.Sprintf(text, "sleep 1ms", "unknown"), 2))
 }
+
+func TestFileAsPeopleSaveIt(t *testing.T) {
+	const clean = "topic t --partitions 010 --retention forever --visibility 1d # note\nproduce t m1\n"
+	for _, end := range []string{"\n", "\r\n", "\r", " \n\n"} {
+		s, err := scenario.Parse("f", "\ufeff"+strings.ReplaceAll(clean, "\n", end))
+		require.NoError(t, err)
+		require.Equal(t, 10, s.Topics[0].Spec.Partitions)
+		require.Greater(t, s.Steps[len(s.Steps)-1].Line, 1, "%q", end)
+	}
+	_, err := scenario.Parse("f", clean+"# caf\xe9")
+	require.ErrorContains(t, err, "f, line 3, column 6: the text is not UTF-8")
+}
