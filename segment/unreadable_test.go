@@ -2,7 +2,6 @@ package segment
 
 import (
 	"bytes"
-	"syscall"
 	"testing"
 	"time"
 
@@ -92,7 +91,7 @@ func TestScanReportsAnUnreadablePageAsLost(t *testing.T) {
 		require.Equal(t, hit, lost)
 		require.Len(t, read, 40-len(hit))
 		require.Len(t, errs, 1)
-		require.ErrorIs(t, errs[0], syscall.EIO)
+		require.True(t, vfs.IsIOError(errs[0]), errs[0])
 	})
 }
 

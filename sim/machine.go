@@ -22,7 +22,8 @@ type MachineConfig struct {
 	Loss      disk.Loss // the kind of power loss
 	Writeback int       // ppm of writes followed by a background writeback
 	Evict     int       // ppm of reads preceded by eviction of the file's pages
-	// VariedErrors makes a fault draw its error from the [DiskErrors]. Otherwise it is EIO or ENOSPC.
+	// VariedErrors makes a fault draw its error from the [DiskErrors]. Otherwise it is EIO or
+	// ENOSPC.
 	VariedErrors bool
 	// MountPoint is the path of a directory that, once it exists, cannot be renamed, replaced or
 	// removed.

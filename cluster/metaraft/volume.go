@@ -81,8 +81,8 @@ func readStoredVolume(dir string) (v storedVolume, err error) {
 	return v, nil
 }
 
-// addVolumeChecksum rewrites a volumeFile that has no checksum. If that fails, as on a full disk, the
-// file stays usable and the next start tries again.
+// addVolumeChecksum rewrites a volumeFile that has no checksum. If that fails, as on a full disk,
+// the file stays usable and the next start tries again.
 func addVolumeChecksum(dir string) {
 	if v, err := readStoredVolume(dir); err == nil && !v.singleNode() && v.Checksum == nil {
 		_ = v.write(dir)

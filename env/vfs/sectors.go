@@ -40,10 +40,10 @@ const (
 // detect (rule D8).
 //
 // An I/O error ([IsIOError]) makes the pages of its call suspects, and [SectorWatch.Check] then
-// reads them from the disk once a second. A page is lost once it has failed 20 checks in a row, each
-// of them between two successful reads of another file from the same disk. Those reads bypass the
-// page cache, so no page is ever lost on a system without a [DirectReader]. Nor is one lost while
-// more than 1 MiB is unreadable, or if the error says that the disk cannot be reached.
+// reads them from the disk once a second. A page is lost once it has failed 20 checks in a row,
+// each of them between two successful reads of another file from the same disk. Those reads bypass
+// the page cache, so no page is ever lost on a system without a [DirectReader]. Nor is one lost
+// while more than 1 MiB is unreadable, or if the error says that the disk cannot be reached.
 //
 // Until then, calls return their errors. A lost page reads as filler, which [HasFiller] recognizes.
 // It stays as it is on the disk, and is no longer lost if it becomes readable again. Only a write
