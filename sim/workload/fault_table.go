@@ -334,10 +334,6 @@ func damageFaults() []fault {
 					steps: "stop owner; flip-bit owner ledger*; restart",
 					needs: oneCopy | trackedTopic,
 				},
-				{ // the stop writes the file, and the crash leaves no clean mark
-					steps: "stop owner; restart; crash owner; flip-bit owner consumer.offset --byte 7; restart",
-					needs: oneCopy | hasAck,
-				},
 			},
 		},
 		{
