@@ -51,7 +51,9 @@ func TopicOf(stats *cluster.TopicStats, state *metastore.State) *Topic {
 
 func partitionOf(s *cluster.PartitionStats) Partition {
 	if s.Missing != "" {
-		return Partition{Index: s.Partition, Unavailable: true}
+		// An owner that is still opening the partition has no figures yet either.
+		opening := s.Missing == cluster.OwnerUnknown && s.Refused == "" && s.SpilledMessages == 0
+		return Partition{Index: s.Partition, Unavailable: !opening}
 	}
 	p := Partition{
 		Backlog:       BacklogOf(&s.PartitionView),

@@ -101,3 +101,10 @@ func TestParentWithoutConsumersIsHealthy(t *testing.T) {
 	stats.Partitions[0].FanoutOnly = true
 	require.Empty(t, TopicOf(&stats, &metastore.State{}).Verdict())
 }
+
+func TestPartitionThatIsOpeningIsNoProblem(t *testing.T) {
+	stats := cluster.TopicStats{Partitions: []cluster.PartitionStats{{Missing: cluster.OwnerUnknown}}}
+	require.Empty(t, TopicOf(&stats, &metastore.State{}).Verdict())
+	stats.Partitions[0].Refused = "its log is damaged"
+	require.Equal(t, Unavailable, TopicOf(&stats, &metastore.State{}).Verdict()[0].Kind)
+}
