@@ -110,6 +110,10 @@ func TestOneVerdict(t *testing.T) {
 		})
 	}
 
+	// It comes first, so that every node has measured it by the time that one is killed.
+	v.fill("full", "--max-size 1MiB", 1, 400<<10)
+	v.command(v.node, "topic pause full", exitOK, "")
+
 	// This worker neither polls nor holds a lease between two jobs.
 	v.fill("throttled", "", 300, 0)
 	everySecond(func() {
@@ -155,8 +159,6 @@ func TestOneVerdict(t *testing.T) {
 	v.command(v.node, "cluster scrub", exitFailed, "has lost offsets")
 	v.await("damaged", "damaged", "no_consumers")
 
-	v.fill("full", "--max-size 1MiB", 1, 400<<10)
-	v.command(v.node, "topic pause full", exitOK, "")
 	v.await("full", "full", "paused")
 	require.NoError(t, c.Nodes[2].Kill())
 	v.await("full", "unavailable", "full", "paused")
