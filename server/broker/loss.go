@@ -197,7 +197,7 @@ func (c *Call) requireNoLoss(name string, steps []engine.TopicPatch) error {
 			return err
 		}
 		if loss != (Loss{}) {
-			return lossError("nothing was changed: the retention would then delete %v; "+
+			return lossError("nothing was changed: the retention would delete %v; "+
 				"use force to accept that", loss)
 		}
 	}
