@@ -82,6 +82,13 @@ type (
 		AfterMs  int64
 		From, To int64
 	}
+	// OriginalUnread reports that deduplication has given up reading a record, and with OrEarlier
+	// those before it too. Unlike [DedupLimited], it is reported every time.
+	OriginalUnread struct {
+		Key       base.Key
+		Offset    int64
+		OrEarlier bool
+	}
 	// DedupLimited reports that a limit keeps a partition from recognizing some duplicates within
 	// the deduplication window. Records is how far back it remembers IDs, for the limits that have
 	// such a number. For LimitPartitions, which affects the whole topic, Key.Partition is -1.
@@ -159,21 +166,22 @@ const (
 	OpForward LedgerOp = "forward" // dying messages do not reach the dead-letter topic
 )
 
-func (LedgerOpened) IsEvent()  {}
-func (LedgerChanged) IsEvent() {}
-func (LedgerRead) IsEvent()    {}
-func (LedgerWritten) IsEvent() {}
-func (LedgerSyncing) IsEvent() {}
-func (LedgerSynced) IsEvent()  {}
-func (LedgersLate) IsEvent()   {}
-func (LedgerSpilled) IsEvent() {}
-func (DedupLimited) IsEvent()  {}
-func (LedgerLost) IsEvent()    {}
-func (LedgerCut) IsEvent()     {}
-func (LedgerFailed) IsEvent()  {}
-func (Forwarding) IsEvent()    {}
-func (DeadLettered) IsEvent()  {}
-func (OpenExpired) IsEvent()   {}
+func (LedgerOpened) IsEvent()   {}
+func (LedgerChanged) IsEvent()  {}
+func (LedgerRead) IsEvent()     {}
+func (LedgerWritten) IsEvent()  {}
+func (LedgerSyncing) IsEvent()  {}
+func (LedgerSynced) IsEvent()   {}
+func (LedgersLate) IsEvent()    {}
+func (LedgerSpilled) IsEvent()  {}
+func (OriginalUnread) IsEvent() {}
+func (DedupLimited) IsEvent()   {}
+func (LedgerLost) IsEvent()     {}
+func (LedgerCut) IsEvent()      {}
+func (LedgerFailed) IsEvent()   {}
+func (Forwarding) IsEvent()     {}
+func (DeadLettered) IsEvent()   {}
+func (OpenExpired) IsEvent()    {}
 
 // LeaseConfirmed reports that a live lease of a tracked topic has reached its consumer, so that its
 // expiry counts as a failure. It is a detailed event.

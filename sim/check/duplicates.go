@@ -1,10 +1,12 @@
 package check
 
 import (
-	"path"
+	"math"
 	"slices"
 	"time"
 
+	"narad/engine"
+	"narad/engine/event"
 	"narad/internal/record"
 	"narad/sim/model"
 )
@@ -269,9 +271,13 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 	}
 }
 
-// unreadIDs is the range of offsets that a partition committed after it had given up reading its
-// earlier records for their IDs. It ends when the log is opened again, and read afresh.
-type unreadIDs struct{ from, to int64 }
+// unreadIDs describes records that a partition has given up reading for their IDs.
+type unreadIDs struct {
+	first, last int64 // their offsets
+	// The offsets that it has committed since. They end when the log is opened again, and read
+	// afresh.
+	from, to int64
+}
 
 func (p *partition) endUnreadIDs(end int64) {
 	for i := range p.unreadIDs {
@@ -279,27 +285,37 @@ func (p *partition) endUnreadIDs(end int64) {
 	}
 }
 
-// hasBadSector reports whether a page of the partition's log is unreadable.
-func (n *Node) hasBadSector(p *partition) bool {
-	d := n.Machine.Disk()
-	_, dir, err := d.Lookup(d.Root(), p.directory())
-	if err != nil {
-		return false
+// gaveUpReading records that the partition may miss the originals from first to last.
+func (p *partition) gaveUpReading(first, last int64) {
+	p.unreadIDs = append(p.unreadIDs, unreadIDs{first, last, int64(len(p.records)), math.MaxInt64})
+}
+
+// SectorFailed records that a page of a partition's log has become unreadable.
+func (n *Node) SectorFailed(key engine.Key) {
+	if p := n.parts[key]; p != nil {
+		p.badSectorAt = n.now()
 	}
-	files, _ := d.List(dir)
-	for _, f := range files {
-		_, file, err := d.Lookup(dir, f.Name)
-		if _, bad := d.Unreadable(file, 0, f.Size); err == nil && bad && path.Ext(f.Name) == logSuffix {
-			return true
-		}
+}
+
+// originalUnread accepts that a partition gives up an original, if its log has had a bad sector for
+// as long as the guarantees say (RTY-12).
+func (n *Node) originalUnread(p *partition, v event.OriginalUnread) {
+	const unreadableFor = 5 * time.Second
+	if p == nil || p.badSectorAt == 0 || !lasted(time.Duration(n.now()-p.badSectorAt), unreadableFor) {
+		return
 	}
-	return false
+	first := v.Offset
+	if v.OrEarlier {
+		first = 0
+	}
+	p.gaveUpReading(first, v.Offset)
 }
 
 // couldNotRead reports whether repeat was committed while the partition had given up on original.
 func (p *partition) couldNotRead(original, repeat *Copy) bool {
 	return slices.ContainsFunc(p.unreadIDs, func(u unreadIDs) bool {
-		return original.Offset < u.from && u.from <= repeat.Offset && repeat.Offset < u.to
+		unread := u.first <= original.Offset && original.Offset <= u.last
+		return unread && u.from <= repeat.Offset && repeat.Offset < u.to
 	})
 }
 

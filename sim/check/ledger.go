@@ -2,7 +2,6 @@ package check
 
 import (
 	"errors"
-	"math"
 	"path"
 	"slices"
 	"syscall"
@@ -93,9 +92,11 @@ func (n *Node) seeJournal(v engine.Event) {
 		}
 		// Intermittent read errors do not last, so they are no reason to give up.
 		mayLast := n.IsInjected != nil && n.IsInjected(syscall.EIO) && !n.ReadErrors
-		if p != nil && v.Limit == event.LimitDamage && (mayLast || n.hasBadSector(p)) {
-			p.unreadIDs = append(p.unreadIDs, unreadIDs{int64(len(p.records)), math.MaxInt64})
+		if p != nil && v.Limit == event.LimitDamage && mayLast {
+			p.gaveUpReading(0, int64(len(p.records))-1)
 		}
+	case event.OriginalUnread:
+		n.originalUnread(n.parts[v.Key], v)
 	case event.LedgerFailed:
 		n.ledgerFailed(n.parts[v.Key], v)
 	case event.LeaseTableDropped:

@@ -193,6 +193,7 @@ func (n *node) spoilFrames(key engine.Key, frames []storedFrame, f storedFrame) 
 		n.recordRot(key.Topic, g.ids)
 	}
 	n.hasBadSector = true
+	n.check.SectorFailed(key)
 	n.check.Goal(badSectorGoal)
 	n.run.w.Notef(sim.FaultLine, "%s: the page at byte %d of %s becomes unreadable", n.name, page, f.path)
 	return true

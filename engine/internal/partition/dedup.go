@@ -164,8 +164,8 @@ func (p *Partition) markDuplicates(log *segment.Log, records []segment.Record) e
 // read returns an earlier record, or the limit that makes it unavailable for good. An I/O error may
 // be transient, so at first it fails the commit, which is then retried. If it lasts for
 // dedupReadTimeout, the record counts as damaged: a bad sector among messages that were acked long
-// ago must not block new ones.
-func (t *dedupTable) read(offset int64) (segment.Record, event.DedupLimit, error) {
+// ago must not block new ones. orEarlier says that the caller then reads no earlier record either.
+func (t *dedupTable) read(offset int64, orEarlier bool) (segment.Record, event.DedupLimit, error) {
 	r, err := t.log.View(offset)
 	if !isIOError(err) {
 		return r, limitOfRead(err), err
@@ -182,7 +182,7 @@ func (t *dedupTable) read(offset int64) (segment.Record, event.DedupLimit, error
 			return r, limitOfRead(err), err
 		}
 	}
-	t.p.dedupReports.unmute(event.LimitDamage) // this may be another record than the last time
+	t.p.shared.emit(event.OriginalUnread{Key: t.p.key, Offset: offset, OrEarlier: orEarlier})
 	return r, event.LimitDamage, err
 }
 
@@ -227,7 +227,7 @@ func (t *dedupTable) suppresses(
 	if inThisCommit {
 		original = records[offset-base]
 	} else {
-		r, limit, err := t.read(offset)
+		r, limit, err := t.read(offset, false)
 		if limit != "" {
 			t.p.reportDedupLimit(limit, 0)
 			return false, nil
@@ -352,7 +352,7 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs, fromMs int64) error {
 	recentBytes := 0                       // the bytes up to the oldest record that may be needed
 	reachedMs := sh.env.Wall().UnixMilli() // when the oldest of them was sent
 	for ; offset > 0 && limit == ""; offset-- {
-		r, gone, err := t.read(offset - 1)
+		r, gone, err := t.read(offset-1, true)
 		if isCorrupt(err) {
 			p.reportDedupLimit(event.LimitDamage, 0)
 		} else if gone != "" {
@@ -463,13 +463,6 @@ func (s *trackers) shareDedup() {
 type dedupReports struct {
 	mu         sync.Mutex
 	quietUntil map[event.DedupLimit]env.Instant
-}
-
-// unmute lets the next report of a limit through.
-func (r *dedupReports) unmute(limit event.DedupLimit) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.quietUntil, limit)
 }
 
 // reportDedupLimit reports that a limit may have let a duplicate through, at most once per
