@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/dispatch"
-	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
 	"narad/engine/private"
@@ -570,8 +569,6 @@ func (l *lab) reported(keep func(Event) bool) (all []Event) {
 	}
 	return all
 }
-
-func isRemoval(v Event) bool { _, ok := v.(event.RetentionRemoved); return ok }
 
 func (l *lab) oldest() (oldest int64) {
 	l.t.Helper()

@@ -403,6 +403,7 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 		DeleteAcked:   s.DeleteAcked,
 		MaxSizeBytes:  s.MaxSizeBytes,
 		Owner:         s.Owner,
+		Marks:         s.Marks,
 		Retry:         s.retry(),
 		Limits:        s.limits(),
 		Annotations:   s.annotations(),
@@ -547,7 +548,7 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	after.DeliveryPaused = valueOr(patch.DeliveryPaused, t.DeliveryPaused)
 	after.ModifiedAt = t.ModifiedAt
 	after.RedriveTasks = t.RedriveTasks
-	after.Unconsumed, after.Spare = t.Unconsumed, t.Spare
+	after.Marks = t.Marks
 	if patch.modifies(t, after) {
 		after.ModifiedAt = max(patch.nowSeconds, t.ModifiedAt, t.CreatedAt) // clocks may differ
 	}

@@ -171,10 +171,6 @@ func (s *Server) attachRemote(x *exchange, q *attachRequest) error {
 		return broker.RemoteError(err)
 	}
 
-	if !spec.DryRun {
-		s.broker.NoteLink(parent.Name, "")
-	}
-
 	stub := x.remoteChildBody(a.ParentLink)
 	if spec.DryRun {
 		return x.value(http.StatusOK, map[string]any{

@@ -2,6 +2,7 @@ package server
 
 import (
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,42 +31,66 @@ func storedIn(t *testing.T, m *simcluster.Member, topic string) (n int64) {
 // RTY-03: of linked topics, the retention empties only those whose jobs are done elsewhere.
 func TestCopiesFreeTheirSpace(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it simulates hours
+	const expire, parentWorked, childWorked = `,"expire":true`, "t", "c"
 	for _, c := range []struct {
-		name            string
-		nodes           int
-		worked          []string // the topics whose workers have come, and gone again
-		child           string   // more settings
-		detached        bool
-		parent, inChild int64 // what is left
+		name              string
+		nodes             int
+		worked            []string // the topics whose workers have come, and gone again
+		parent, child     string   // more settings
+		then, body        string   // a request that follows the produce
+		status            int
+		inParent, inChild int64 // what is left
 	}{
-		{name: "no workers yet", nodes: 3, parent: 1, inChild: 1},
-		{name: "the parent only feeds", nodes: 3, worked: []string{"c"}, inChild: 1},
-		{name: "a replica child", nodes: 3, worked: []string{"t"}, parent: 1},
-		{name: "both have workers", nodes: 3, worked: []string{"t", "c"}, parent: 1, inChild: 1},
-		{name: "one node has no replica child", nodes: 1, worked: []string{"t"}, parent: 1, inChild: 1},
-		{name: "a backoff is for workers", nodes: 3, worked: []string{"t"}, child: `,"backoff_ms":[1]`, parent: 1, inChild: 1},
-		{name: "a detached child", nodes: 3, worked: []string{"t"}, detached: true, parent: 1, inChild: 1},
+		{name: "no workers yet", inParent: 1, inChild: 1},
+		{name: "the parent only feeds", worked: []string{childWorked}, inChild: 1},
+		{name: "a replica child", worked: []string{parentWorked}, inParent: 1},
+		{name: "both have workers", worked: []string{parentWorked, childWorked}, inParent: 1, inChild: 1},
+		{name: "one node has no replica child", nodes: 1, worked: []string{parentWorked}, inParent: 1, inChild: 1},
+		{name: "a backoff is for workers", worked: []string{parentWorked}, child: `,"backoff_ms":[1]`, inParent: 1, inChild: 1},
+		{name: "the parent expires", worked: []string{parentWorked}, parent: expire, inChild: 1},
+		{name: "the child expires", worked: []string{childWorked}, child: expire, inParent: 1},
+		{
+			name: "a detached child", worked: []string{parentWorked},
+			then: "DELETE /t/children/c", status: 204, inParent: 1, inChild: 1,
+		},
+		{
+			name: "a job of the child's own", worked: []string{parentWorked},
+			then: "POST /c/produce", body: "1", status: 202, inParent: 1, inChild: 2,
+		},
+		{
+			name: "dead letters with a watcher", worked: []string{childWorked},
+			then: "POST ", body: `{"name":"s","max_deliveries":1,"dead_letter_topic":"t"}`, status: 201,
+			inParent: 1, inChild: 1,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			simcluster.Run(t, simcluster.Config{Nodes: c.nodes}, func(cl *simcluster.Cluster) {
 				at := cl.Leader()
-				sendTo(t, at, "POST ", `{"name":"t",`+hourlyJobs+`}`, 201)
+				restart := func() { // only the metadata may remember the workers
+					cl.Sleep(5 * time.Second)
+					for _, m := range cl.Members {
+						m.Stop()
+						m.Start()
+						m.AwaitReady()
+					}
+				}
+				poll := func(topic string) {
+					if slices.Contains(c.worked, topic) {
+						sendTo(t, at, "GET /"+topic+"/consume", "", 204)
+					}
+				}
+				sendTo(t, at, "POST ", `{"name":"t",`+hourlyJobs+c.parent+`}`, 201)
+				poll("t")
+				restart()
 				sendTo(t, at, "POST ", `{"name":"c","parent":"t",`+hourlyJobs+c.child+`}`, 201)
-				for _, topic := range c.worked {
-					sendTo(t, at, "GET /"+topic+"/consume", "", 204)
-				}
+				poll("c")
 				at.Produce("t", 0, "m")
-				cl.Sleep(5 * time.Second)
-				if c.detached {
-					sendTo(t, at, "DELETE /t/children/c", "", 204)
+				if c.then != "" {
+					sendTo(t, at, c.then, c.body, c.status)
 				}
-				for _, m := range cl.Members { // only the metadata may remember the workers
-					m.Stop()
-					m.Start()
-					m.AwaitReady()
-				}
+				restart()
 				cl.Sleep(70 * time.Minute)
-				require.Equal(t, c.parent, storedIn(t, at, "t"))
+				require.Equal(t, c.inParent, storedIn(t, at, "t"))
 				require.Equal(t, c.inChild, storedIn(t, at, "c"))
 			})
 		})

@@ -11,7 +11,7 @@ import (
 const (
 	// LevelOrdered has ordered topics. An older owner would take them for ordinary ones.
 	LevelOrdered = 17
-	// LevelUnconsumed has [Topic.Unconsumed].
+	// LevelUnconsumed has [Marks.Unconsumed].
 	LevelUnconsumed = 18
 	// LevelCredentials has [User.OldPasswordHash], and signed receipts.
 	LevelCredentials = 19
@@ -22,7 +22,7 @@ const (
 	LevelTopicLimits = 21
 	// LevelMaxSize has [Topic.MaxSizeBytes].
 	LevelMaxSize = 22
-	// LevelExpire has [Topic.Expiry] and [Topic.Spare].
+	// LevelExpire has [Topic.Expiry] and [Marks.Spare].
 	LevelExpire = 23
 
 	// OldestLevel is the lowest level that this binary can be upgraded from.

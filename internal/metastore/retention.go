@@ -2,6 +2,7 @@ package metastore
 
 import (
 	"math"
+	"slices"
 
 	"narad/internal/base"
 )
@@ -60,37 +61,62 @@ func (t *Topic) expiresUnset() bool {
 	return !t.Tracked || isQueue
 }
 
-// lacksWorkers reports whether a topic has never had a consumer, and has no setting that would make
-// sense only with one.
-func (t *Topic) lacksWorkers() bool {
-	return t.Unconsumed && !t.DeliveryPaused && t.Backoff == "" && t.MaxDeliveries == 0 &&
-		t.Limits == Limits{}
+// Marks record how a topic has been used. They are not settings.
+type Marks struct {
+	// Unconsumed means that the topic has never had a consumer. It may be missing although that is
+	// so.
+	Unconsumed bool `json:"unconsumed,omitempty"`
+	// Spare means that the topic was set up as a second copy, and has had no job of its own.
+	Spare bool `json:"spare,omitempty"`
 }
 
+// Marks returns a topic's marks, or none if it does not exist.
+func (s *State) Marks(name string) Marks {
+	if e := s.entry(name); e != nil {
+		return e.Marks
+	}
+	return Marks{}
+}
+
+// lacksWorkers reports whether a topic has never had a consumer, and nothing suggests that it is
+// waiting for one: neither a setting that only workers need, nor dead letters.
+func (s *State) lacksWorkers(e *entry) bool {
+	if !e.Unconsumed {
+		return false
+	}
+	forWorkers := e.DeliveryPaused || e.Backoff != "" || e.MaxDeliveries > 0 || e.Limits != Limits{}
+	isSource := func(other *entry) bool { return other.DeadLetterTopic == e.Name }
+	return !forWorkers && !slices.ContainsFunc(s.entries, isSource)
+}
+
+// RunsItsJobs reports whether a topic has had workers, and keeps each job until they have done it.
+// Only such a topic can relieve another of its copies.
+func (t *Topic) RunsItsJobs() bool { return !t.Unconsumed && !t.Expires() }
+
 // IsSpare reports whether a topic holds only second copies of jobs that workers take from another
-// topic. It is then a replica child, or the target of a remote child. Its first consumer ends that.
+// topic. It is then a replica child, or the target of a remote child.
 func (s *State) IsSpare(name string) bool {
 	e := s.entry(name)
-	if e == nil || !e.Spare || !e.lacksWorkers() || len(e.Children) > 0 {
+	if e == nil || !e.Spare || len(e.Children) > 0 || !s.lacksWorkers(e) {
 		return false
 	}
 	parent := s.entry(e.Parent)
-	return parent == nil || !parent.Unconsumed
+	return parent == nil || parent.RunsItsJobs()
 }
 
 // NotHandedOn is the result of [State.HandedOnFrom] for a partition whose jobs are its own.
 const NotHandedOn base.Offset = math.MaxInt64
 
 // HandedOnFrom returns the offset from which the messages of a parent's partition are jobs only in
-// its children. That needs a parent without workers, and a child that has workers or is remote.
+// its children. That needs a parent without workers, and a child that runs its jobs or is remote.
 func (s *State) HandedOnFrom(name string, partition int32) base.Offset {
 	from := NotHandedOn
 	e := s.entry(name)
-	if e == nil || !e.lacksWorkers() {
+	if e == nil || len(e.Children) == 0 || !s.lacksWorkers(e) {
 		return from
 	}
 	for _, l := range e.Children {
-		if l.Remote != nil || !s.entry(l.Child).Unconsumed {
+		if l.Remote != nil || s.entry(l.Child).RunsItsJobs() {
 			from = min(from, l.Start(partition).Offset)
 		}
 	}

@@ -29,11 +29,7 @@ type Topic struct {
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	// Expiry stores the setting expire. Use [Topic.Expires] and [Topic.SetExpires].
 	Expiry Expiry `json:"expiry,omitempty"`
-	// Unconsumed marks a parent, a child or a remote child's target that has never had a consumer.
-	// Spare marks a topic that was set up as another topic's second copy. Neither is a setting; see
-	// [State.IsSpare] and [State.HandedOnFrom].
-	Unconsumed bool `json:"unconsumed,omitempty"`
-	Spare      bool `json:"spare,omitempty"`
+	Marks
 	// Replicas is [ReplicationFactor] for a replicated topic, and otherwise 0. It never changes.
 	Replicas int32 `json:"replicas,omitempty"`
 	Retry

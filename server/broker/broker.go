@@ -111,8 +111,7 @@ type Broker struct {
 	producing     atomic.Int64 // produces and redrives in flight
 	produceLogged atomic.Int64 // when a failed produce was last logged, in Unix ns
 
-	unmarking   atomic.Bool // see noteConsumer
-	copyTargets topicSet    // those that NoteSpareCopies has examined
+	marker marker
 
 	unreadableLogged stamp // when an access key that cannot be decrypted was last logged
 

@@ -55,7 +55,7 @@ func (c *Call) prepareMixed(m *engine.Message) error {
 	if err := c.checkRevoked(); err != nil {
 		return err
 	}
-	if err := c.b.rejectDelayChild(m.Topic); err != nil {
+	if err := c.admitDirect(m.Topic); err != nil {
 		return err
 	}
 	m.User = c.User()

@@ -18,6 +18,7 @@ const smallBody = 64 << 10
 // produceState is what a produce keeps between its steps.
 type produceState struct {
 	counted bool // the call is admitted, and included in Broker.producing
+	spare   bool // see NoteSpareCopies
 
 	assumes bool  // AssumeOrdered has been called
 	assumed int32 // its argument
@@ -89,7 +90,7 @@ func (c *Call) PrepareProduce(m engine.Message) error {
 // prepare validates the given message against the current incarnation of its topic.
 func (c *Call) prepare() error {
 	m := c.produce.given
-	if err := c.b.rejectDelayChild(m.Topic); err != nil {
+	if err := c.admitDirect(m.Topic); err != nil {
 		return err
 	}
 	if c.b.mayTakeLong(m.Topic, needsTracked(m)) {
@@ -251,7 +252,7 @@ func (c *Call) PrepareBatch(topic string, messages []engine.Message, bodySize in
 	if err := c.reserveAttributes(messages, bodySize); err != nil {
 		return err
 	}
-	if err := c.b.rejectDelayChild(topic); err != nil {
+	if err := c.admitDirect(topic); err != nil {
 		return err
 	}
 
@@ -384,6 +385,14 @@ func attributeBytes(messages []engine.Message) (size int64) {
 		}
 	}
 	return size
+}
+
+// admitDirect precedes every message that a client puts into a topic.
+func (c *Call) admitDirect(topic string) error {
+	if !c.produce.spare {
+		c.b.noteOwnJob(topic)
+	}
+	return c.b.rejectDelayChild(topic)
 }
 
 // rejectDelayChild rejects a direct produce to a delay child, which would bypass the delay.

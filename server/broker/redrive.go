@@ -29,7 +29,7 @@ func (c *Call) admitRedrive(r *engine.RedriveRequest) error {
 			return err
 		}
 		c.named = append(c.named, r.To)
-		if err := c.b.rejectDelayChild(r.To); err != nil {
+		if err := c.admitDirect(r.To); err != nil {
 			return err
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"narad/cluster"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
@@ -89,11 +88,6 @@ func (q rehearsalQueue) Topic(name string) (metastore.Topic, error) {
 		return t, engine.ErrTopicNotFound
 	}
 	return t, nil
-}
-
-// TopicStats fails, because the topics of a scratch store have no partitions to ask.
-func (rehearsalQueue) TopicStats(string, int32) (cluster.TopicStats, error) {
-	return cluster.TopicStats{}, engine.ErrUnavailable
 }
 
 func (q rehearsalQueue) CreateTopic(

@@ -56,6 +56,7 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 	spec.Owner = c.User()
 
 	if n.Parent == "" {
+		spec.Marks = c.b.marksFor(n, nil)
 		t, err = c.createStandalone(*spec)
 	} else {
 		t, err = c.createChild(n)
@@ -96,10 +97,8 @@ func (c *Call) createChild(n NewTopic) (t metastore.Topic, err error) {
 	if err := c.requireQuotaForTopic(spec, parent.Partitions); err != nil {
 		return t, err
 	}
-	if t, err = c.b.children.Create(parent, spec, n.DelayMs, c.Guard); err == nil {
-		c.b.noteNewChild(parent, t.Name, n.DelayMs)
-	}
-	return t, err
+	spec.Marks = c.b.marksFor(n, &parent)
+	return c.b.children.Create(parent, spec, n.DelayMs, c.Guard)
 }
 
 // requireQuotaForTopic checks the quota for a new topic and the cursors that feed it.
@@ -141,10 +140,7 @@ func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metasto
 	if err != nil {
 		return parent, err
 	}
-	if err = c.b.children.Attach(parent, child, delayMs, c.Guard); err == nil {
-		c.b.NoteLink(parent.Name, child.Name)
-	}
-	return parent, err
+	return parent, c.b.children.Attach(parent, child, delayMs, c.Guard)
 }
 
 // DetachChild removes the link to a local child. Like an attach, it needs the right to manage both

@@ -1,9 +1,12 @@
 package broker
 
 import (
+	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"narad/cluster"
 	"narad/engine"
@@ -12,67 +15,78 @@ import (
 )
 
 // Some topics have no workers by design: a parent that only feeds its children, a replica child and
-// the target of a remote child. Their backlog is no cause for alarm, and the retention may remove
-// it (see [metastore.State.IsSpare] and [metastore.State.HandedOnFrom]). Nobody declares that, so
-// the broker sets [metastore.Topic.Unconsumed] when it links a topic that has never had a consumer,
-// and the first consume clears it. A topic without the mark keeps its jobs, so no call fails if the
-// mark cannot be stored.
+// the target of a remote child. The retention may remove their backlog (see
+// [metastore.State.IsSpare] and [metastore.State.HandedOnFrom]). Nobody declares that, so the
+// broker keeps two marks in a topic's record:
+//
+//   - Unconsumed is set when a topic that keeps its jobs is created. The first consume clears it.
+//   - Spare is set when a topic is set up as a second copy. The first job of its own clears it.
+//
+// A topic without the marks keeps its jobs, so no call fails if one cannot be set. They are cleared
+// in the background, because messages must flow without a leader. The retention leaves an hour for
+// that.
 
-// NoteLink marks the ends of a new link that have never had a consumer. child is "" if it is
-// remote.
-func (b *Broker) NoteLink(parent, child string) {
-	if child != "" && b.allPartitions(child, isUntouched) {
-		b.setMarks(child, func(t *metastore.Topic) { t.Unconsumed = true })
-	}
-	b.markIfUnconsumed(parent)
+// clearRetry is the wait before a mark that could not be cleared is tried again.
+const clearRetry = 5 * time.Second
+
+// marker is what the broker remembers about marks.
+type marker struct {
+	mu       sync.Mutex
+	stale    map[string]metastore.Marks // those to clear, by topic
+	clearing bool                       // clearMarks is running
+	examined map[base.Incarnation]bool  // by NoteSpareCopies
 }
 
-// noteNewChild is NoteLink for a topic that was created as a child. Such a topic is placed away
-// from its parent, and so can serve as a second copy of a parent that has only one.
-func (b *Broker) noteNewChild(parent metastore.Topic, child string, delayMs int64) {
-	b.NoteLink(parent.Name, child)
-	if len(b.state().Members()) > 1 && !parent.Replicated() && delayMs == 0 {
-		b.setMarks(child, func(t *metastore.Topic) { t.Spare = t.Tracked })
+// marksFor returns the marks of a new topic. parent is nil unless it is created as a child. Such a
+// topic is placed away from its parent, and so can be the second copy of a parent that has only
+// one.
+func (b *Broker) marksFor(n NewTopic, parent *metastore.Topic) (m metastore.Marks) {
+	isTracked := n.Spec.IsTracked() || (parent != nil && parent.Tracked)
+	m.Unconsumed = isTracked && !n.Spec.Expire
+	if s := b.state(); m.Unconsumed && parent != nil && len(s.Members()) > 1 {
+		m.Spare = !parent.Replicated() && n.DelayMs == 0 && s.Knows(metastore.LevelExpire) == nil
 	}
+	return m
 }
 
-// NoteSpareCopies marks the target of a remote child whose parent has workers, before the first
-// copies are produced to it. A topic that has ever had a message is not marked.
+// NoteSpareCopies says that the call produces second copies of jobs that another cluster's workers
+// take. It marks their topic, unless that has ever had a message or a consumer.
 func (c *Call) NoteSpareCopies(topic string) {
+	c.produce.spare = true
 	t, _ := c.b.state().Topic(topic)
-	if t.Spare || t.Expires() || !c.b.copyTargets.add(t.ID) {
+	if !t.Unconsumed || t.Spare || !c.b.marker.examine(t.ID) {
 		return
 	}
 	c.client.Detach()
-	isEmpty := func(p cluster.PartitionStats) bool { return p.HighWatermark == 0 }
-	if c.b.allPartitions(topic, isEmpty) {
-		c.b.setMarks(topic, func(t *metastore.Topic) { t.Unconsumed, t.Spare = true, true })
+	if c.b.allPartitions(topic, func(p cluster.PartitionStats) bool { return p.HighWatermark == 0 }) {
+		_ = c.b.editMarks(topic, func(m *metastore.Marks) { m.Spare = true })
 	}
 }
 
-// markIfUnconsumed marks a parent none of whose owners has a sign of consumers. It also precedes an
-// operator's removal of a message, which a partition's files could not tell from an ack.
+// examine reports whether this is the first call for a topic.
+func (m *marker) examine(id base.Incarnation) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.examined == nil {
+		m.examined = map[base.Incarnation]bool{}
+	}
+	first := !m.examined[id]
+	m.examined[id] = true
+	return first
+}
+
+// markIfUnconsumed precedes an operator's removal of a message from a parent that expires messages.
+// Such a parent has no mark from its creation. It raises no alarm about its backlog until a message
+// is settled, and a partition's files do not say who has settled it.
 func (b *Broker) markIfUnconsumed(topic string) {
 	state := b.state()
 	t, _ := state.Topic(topic)
-	if t.Unconsumed || len(state.Children(topic)) == 0 {
+	if t.Unconsumed || !t.Expires() || len(state.Children(topic)) == 0 {
 		return
 	}
-	unconsumed := func(p cluster.PartitionStats) bool {
-		if t.Expires() { // the retention moves its frontier too
-			return p.FanoutOnly
-		}
-		// A backlog from before the link is no sign of consumers, although it raises their alarm.
-		return isUntouched(p) && (p.FanoutOnly || p.HighWatermark > 0)
+	if b.allPartitions(topic, func(p cluster.PartitionStats) bool { return p.FanoutOnly }) {
+		_ = b.editMarks(topic, func(m *metastore.Marks) { m.Unconsumed = true })
 	}
-	if b.allPartitions(topic, unconsumed) {
-		b.setMarks(topic, func(t *metastore.Topic) { t.Unconsumed = true })
-	}
-}
-
-// isUntouched reports whether no message of a partition is leased, has failed or is settled.
-func isUntouched(p cluster.PartitionStats) bool {
-	return p.Committed < 0 && p.AckedAhead == 0 && p.Leases == 0 && p.Retrying == 0
 }
 
 // allPartitions reports whether every partition of a topic can be asked, and matches.
@@ -83,44 +97,81 @@ func (b *Broker) allPartitions(topic string, match func(cluster.PartitionStats) 
 	})
 }
 
-// noteConsumer clears the mark in the background. It does not block.
+// noteConsumer clears a topic's marks. It does not block.
 func (b *Broker) noteConsumer(topic string) {
-	if t, _ := b.state().Topic(topic); !t.Unconsumed || b.unmarking.Swap(true) {
-		return
+	if b.state().Marks(topic).Unconsumed {
+		b.clearLater(topic, metastore.Marks{Unconsumed: true, Spare: true})
 	}
-	name := strings.Clone(topic) // it outlives the request
-	b.Env().Go("note a consumer", func() {
-		defer b.unmarking.Store(false)
-		b.setMarks(name, func(t *metastore.Topic) { t.Unconsumed = false })
-	})
 }
 
-func (b *Broker) setMarks(topic string, edit func(*metastore.Topic)) {
+// noteOwnJob records that a topic gets a message which is no copy. It does not block.
+func (b *Broker) noteOwnJob(topic string) {
+	if b.state().Marks(topic).Spare {
+		b.clearLater(topic, metastore.Marks{Spare: true})
+	}
+}
+
+func (b *Broker) clearLater(topic string, stale metastore.Marks) {
+	m := &b.marker
+	m.mu.Lock()
+	if m.stale == nil {
+		m.stale = map[string]metastore.Marks{}
+	}
+	stale.Unconsumed = stale.Unconsumed || m.stale[topic].Unconsumed
+	m.stale[strings.Clone(topic)] = stale // the name outlives the request
+	wasClearing := m.clearing
+	m.clearing = true
+	m.mu.Unlock()
+	if !wasClearing {
+		b.Env().Go("clear marks", b.clearMarks)
+	}
+}
+
+// clearMarks returns once no mark is stale, or the broker stops.
+func (b *Broker) clearMarks() {
+	stopped := b.Env().NewWaiter()
+	defer b.Env().OnDone(b.stopping, stopped.Unpark)()
+	for {
+		batch := b.marker.takeStale()
+		if len(batch) == 0 {
+			return
+		}
+		failed := false
+		for _, topic := range slices.Sorted(maps.Keys(batch)) {
+			stale := batch[topic]
+			err := b.editMarks(topic, func(m *metastore.Marks) {
+				m.Unconsumed, m.Spare = m.Unconsumed && !stale.Unconsumed, m.Spare && !stale.Spare
+			})
+			_, exists := b.state().Topic(topic)
+			if err != nil && exists && !errors.Is(err, metastore.ErrClosed) && !b.Stopping() {
+				b.clearLater(topic, stale)
+				failed = true
+			}
+		}
+		if failed {
+			stopped.ParkUntil(b.Env().Now().Add(clearRetry))
+		}
+	}
+}
+
+// takeStale returns the marks to clear. If there are none, clearMarks must return.
+func (m *marker) takeStale() (batch map[string]metastore.Marks) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	batch, m.stale = m.stale, nil
+	m.clearing = len(batch) > 0
+	return batch
+}
+
+func (b *Broker) editMarks(topic string, edit func(*metastore.Marks)) error {
 	store := b.queue.Metastore()
 	now, _ := store.Get(topic)
 	_, err := store.Update(topic, now.ID, func(t *metastore.Topic) error {
-		edit(t)
+		edit(&t.Marks)
 		return nil
 	})
 	if err != nil {
-		b.opts.Logger.Debug("cannot record whether a topic has consumers", "topic", topic, "error", err)
+		b.opts.Logger.Debug("cannot record whether a topic has workers", "topic", topic, "error", err)
 	}
-}
-
-// topicSet is a set of incarnations that is safe for concurrent use.
-type topicSet struct {
-	mu  sync.Mutex
-	ids map[base.Incarnation]bool
-}
-
-// add reports whether id is new.
-func (s *topicSet) add(id base.Incarnation) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ids == nil {
-		s.ids = map[base.Incarnation]bool{}
-	}
-	known := s.ids[id]
-	s.ids[id] = true
-	return !known
+	return err
 }

@@ -92,8 +92,8 @@ func (p *Partition) noteKept(log *segment.Log, h horizon) error {
 
 // dependsOnlyOnAcks reports whether nothing but an ack can release a kept segment.
 func (p *Partition) dependsOnlyOnAcks() bool {
-	hasChildren := len(p.shared.meta.State().Children(p.key.Topic)) > 0
-	return p.keepsJobs() && !hasChildren && !p.topic.Settings().Unconsumed
+	s := p.shared.meta.State()
+	return p.keepsJobs() && len(s.Children(p.key.Topic)) == 0 && !s.Marks(p.key.Topic).Spare
 }
 
 // staysKept reports whether opening a closed log would only find the same segments kept again. A
