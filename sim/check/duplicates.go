@@ -8,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/record"
+	"narad/segment"
 	"narad/sim/model"
 )
 
@@ -304,11 +305,27 @@ func (n *Node) originalUnread(p *partition, v event.OriginalUnread) {
 	if p == nil || p.badSectorAt == 0 || !lasted(time.Duration(n.now()-p.badSectorAt), unreadableFor) {
 		return
 	}
+	if !n.hasBadSector(p, v.Offset) {
+		return
+	}
 	first := v.Offset
 	if v.OrEarlier {
 		first = 0
 	}
 	p.gaveUpReading(first, v.Offset)
+}
+
+// hasBadSector reports whether the segment that holds an offset has an unreadable page.
+func (n *Node) hasBadSector(p *partition, offset int64) bool {
+	d := n.Machine.Disk()
+	for base := offset; base >= 0; base-- {
+		_, file, err := d.Lookup(d.Root(), p.directory()+"/"+segment.File{Base: base}.Name())
+		if err == nil {
+			_, bad := d.Unreadable(file, 0, math.MaxInt64)
+			return bad
+		}
+	}
+	return false
 }
 
 // couldNotRead reports whether repeat was committed while the partition had given up on original.
