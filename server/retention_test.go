@@ -132,6 +132,21 @@ func TestParentKeepsItsEarlierJobs(t *testing.T) {
 	})
 }
 
+func TestDeadLettersOutlastTheirSource(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
+	simcluster.Run(t, simcluster.Config{Nodes: 1}, func(cl *simcluster.Cluster) {
+		at := cl.Leader()
+		sendTo(t, at, "POST ", `{"name":"dead",`+hourlyJobs+`}`, 201)
+		sendTo(t, at, "POST ", `{"name":"watcher","parent":"dead"}`, 201)
+		sendTo(t, at, "POST ", `{"name":"t","max_deliveries":1,"dead_letter_topic":"dead"}`, 201)
+		sendTo(t, at, "GET /watcher/consume", "", 204)
+		at.Produce("dead", 0, "m")
+		sendTo(t, at, "DELETE /t", "", 204)
+		cl.Sleep(70 * time.Minute)
+		require.EqualValues(t, 1, storedIn(t, at, "dead"))
+	})
+}
+
 func TestRemoteTargetFreesItsSpace(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	simcluster.Run(t, simcluster.Config{Nodes: 1}, func(cl *simcluster.Cluster) {

@@ -185,6 +185,10 @@ func (s *State) propagateRetry(name string, before *entry) error {
 		return nil // nothing tracked leads here, so no dead letter does
 	}
 	s.trackDownstream(name, before)
+	// Dead letters are jobs of their topic's own, also once the link has gone.
+	if s.Marks(e.DeadLetterTopic) != (Marks{}) && s.Knows(LevelExpire) == nil {
+		s.editEntry(e.DeadLetterTopic).Marks = Marks{}
+	}
 	return s.checkRetry()
 }
 

@@ -79,5 +79,6 @@ type Topics interface {
 	PurgeTopic(name string, guards ...metastore.Guard) (metastore.Topic, error)
 	TopicStats(topic string, partition int32) (cluster.TopicStats, error)
 	Examine(topic string) (cluster.TopicStats, error)
+	MakeRoom()
 	RetentionStats(topic string, retentionMs int64) (cluster.TopicStats, error)
 }

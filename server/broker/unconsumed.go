@@ -23,8 +23,8 @@ import (
 //   - Spare is set when a topic is set up as a second copy. The first job of its own clears it.
 //
 // A topic without the marks keeps its jobs, so no call fails if one cannot be set. They are cleared
-// in the background, because messages must flow without a leader. The retention leaves an hour for
-// that.
+// in the background, because messages must flow without a leader. If the process ends first, the
+// next consume or produce tries again.
 
 // clearRetry is the wait before a mark that could not be cleared is tried again.
 const clearRetry = 5 * time.Second
@@ -42,9 +42,10 @@ type marker struct {
 // one.
 func (b *Broker) marksFor(n NewTopic, parent *metastore.Topic) (m metastore.Marks) {
 	isTracked := n.Spec.IsTracked() || (parent != nil && parent.Tracked)
-	m.Unconsumed = isTracked && !n.Spec.Expire
-	if s := b.state(); m.Unconsumed && parent != nil && len(s.Members()) > 1 {
-		m.Spare = !parent.Replicated() && n.DelayMs == 0 && s.Knows(metastore.LevelExpire) == nil
+	s := b.state()
+	m.Unconsumed = isTracked && !n.Spec.Expire && s.Knows(metastore.LevelExpire) == nil
+	if m.Unconsumed && parent != nil && len(s.Members()) > 1 {
+		m.Spare = !parent.Replicated() && n.DelayMs == 0
 	}
 	return m
 }
@@ -164,6 +165,7 @@ func (m *marker) takeStale() (batch map[string]metastore.Marks) {
 }
 
 func (b *Broker) editMarks(topic string, edit func(*metastore.Marks)) error {
+	b.queue.MakeRoom() // a write that finds the disk full would fail the store
 	store := b.queue.Metastore()
 	now, _ := store.Get(topic)
 	_, err := store.Update(topic, now.ID, func(t *metastore.Topic) error {
