@@ -196,9 +196,11 @@ func TestReportsForOperators(t *testing.T) {
 		require.EqualValues(t, 1, parts[1].Unsettled())
 		require.InDelta(t, 5000, parts[1].OldestAgeMs, 2000)
 		require.Equal(t, cluster.OwnerUnreachable, parts[2].Missing)
+		require.True(t, topicStats().Silent)
 
 		awaitDead(c, down)
 		c.Sleep(time.Second)
+		require.False(t, topicStats().Silent)
 		require.Equal(t, cluster.OwnerDead, topicStats().Partitions[2].Missing)
 		var views []cluster.MemberView
 		asked.Do(func(n *node.Node) { views = n.AskMembers(true) })

@@ -17,6 +17,9 @@ type Topic struct {
 	Partitions       []Partition
 	// Signs has an entry for each node that has responded. It is nil for one of an older release.
 	Signs []*cluster.Signs
+	// Silent is set if a member has not responded, although it is not marked dead. Its consumers
+	// may be at work. Those of a dead one have had [cluster.DeadAfter] to turn to another.
+	Silent bool
 }
 
 // Partition holds the facts about one partition. Figures that are unknown are 0.
@@ -39,7 +42,7 @@ type Partition struct {
 
 // TopicOf returns the facts in the result of [cluster.Node.Examine].
 func TopicOf(stats *cluster.TopicStats, state *metastore.State) *Topic {
-	t := &Topic{Settings: &stats.Topic, Consumers: stats.Waiting, Signs: stats.Signs}
+	t := &Topic{Settings: &stats.Topic, Consumers: stats.Waiting, Signs: stats.Signs, Silent: stats.Silent}
 	for source := range state.AllTopics() {
 		t.TakesDeadLetters = t.TakesDeadLetters || source.DeadLetterTopic == stats.Topic.Name
 	}

@@ -256,7 +256,10 @@ func (j *judge) blocks(v *Verdict) {
 // would not help.
 func (j *judge) isHeld() bool {
 	s, after := &j.sum, min(millis(j.Settings.VisibilityMs), heldAfter)
-	if s.Waiting == 0 || s.LeaseAge <= after || within(j.signs.SinceDeliveryMs, after) || j.signsLack {
+	if s.Waiting == 0 || s.LeaseAge <= after || within(j.signs.SinceDeliveryMs, after) {
+		return false
+	}
+	if j.signsLack || j.Silent { // that node may have delivered
 		return false
 	}
 	if places := int(j.Settings.Concurrency); places > 0 && s.Leased >= places {
@@ -282,7 +285,8 @@ func (j *judge) consumers(v *Verdict) {
 		v.add(Failing, false, "jobs are failing")
 	}
 	seen := s.Leased > 0 || j.Consumers > 0 || within(j.signs.SinceConsumerMs, idleFor)
-	if s.Waiting > 0 && s.Age >= idleFor && !seen && s.WaitingFor == "" && !j.TakesDeadLetters {
+	absent := !seen && !j.signsLack && !j.Silent
+	if s.Waiting > 0 && s.Age >= idleFor && absent && s.WaitingFor == "" && !j.TakesDeadLetters {
 		v.add(NoConsumers, false, "no consumers")
 	}
 }

@@ -32,14 +32,17 @@ func TestVerdict(t *testing.T) {
 		Topic
 		want []Kind
 	}{
-		"empty":              {Topic: Topic{Partitions: parts{{}}}},
-		"never polled":       {Topic: Topic{Partitions: parts{idle}}, want: []Kind{NoConsumers}},
-		"just produced":      {Topic: Topic{Partitions: parts{{Backlog: idle.Backlog, Age: time.Second}}}},
-		"in a long poll":     {Topic: Topic{Partitions: parts{idle}, Consumers: 1}},
-		"throttled, on n2":   {Topic: Topic{Partitions: parts{idle}, Signs: signs{{SinceConsumerMs: 60_000}, {SinceConsumerMs: 5000}}}},
-		"the worker stopped": {Topic: Topic{Partitions: parts{idle}, Signs: signs{{SinceConsumerMs: 10_000, Acked: []float32{9, 0}}}}, want: []Kind{NoConsumers}},
-		"dead letters":       {Topic: Topic{Partitions: parts{idle}, TakesDeadLetters: true}, want: []Kind{DeadLetters}},
-		"paused":             {metastore.Topic{DeliveryPaused: true}, Topic{Partitions: parts{idle, {Expiring: true}}}, []Kind{Expiring + "!", Paused}},
+		"empty":                {Topic: Topic{Partitions: parts{{}}}},
+		"never polled":         {Topic: Topic{Partitions: parts{idle}}, want: []Kind{NoConsumers}},
+		"just produced":        {Topic: Topic{Partitions: parts{{Backlog: idle.Backlog, Age: time.Second}}}},
+		"in a long poll":       {Topic: Topic{Partitions: parts{idle}, Consumers: 1}},
+		"throttled, on n2":     {Topic: Topic{Partitions: parts{idle}, Signs: signs{{SinceConsumerMs: 60_000}, {SinceConsumerMs: 5000}}}},
+		"the worker stopped":   {Topic: Topic{Partitions: parts{idle}, Signs: signs{{SinceConsumerMs: 10_000, Acked: []float32{9, 0}}}}, want: []Kind{NoConsumers}},
+		"a silent node":        {Topic: Topic{Partitions: parts{idle}, Signs: signs{{}}, Silent: true}},
+		"a node without signs": {Topic: Topic{Partitions: parts{idle}, Signs: signs{{}, nil}}},
+		"a dead node":          {Topic: Topic{Partitions: parts{idle, {Unavailable: true}}}, want: []Kind{Unavailable + "!", NoConsumers}},
+		"dead letters":         {Topic: Topic{Partitions: parts{idle}, TakesDeadLetters: true}, want: []Kind{DeadLetters}},
+		"paused":               {metastore.Topic{DeliveryPaused: true}, Topic{Partitions: parts{idle, {Expiring: true}}}, []Kind{Expiring + "!", Paused}},
 
 		"one retry":            {Topic: Topic{Partitions: parts{{Retrying: 1}}, Signs: signs{{Failed: []float32{0.5}}}}},
 		"some failures":        {Topic: Topic{Partitions: parts{retrying}, Signs: signs{{Acked: []float32{50}, Failed: []float32{20}}}}},
@@ -66,6 +69,7 @@ func TestVerdict(t *testing.T) {
 		"the only place is held": {metastore.Topic{Limits: metastore.Limits{Concurrency: 1}}, Topic{Partitions: parts{hung}}, []Kind{Held}},
 		"the only key is held":   {metastore.Topic{Retry: metastore.Retry{Ordered: true}}, Topic{Partitions: parts{hung}, Consumers: 1}, []Kind{Held}},
 		"other places turn over": {metastore.Topic{Limits: metastore.Limits{Concurrency: 1}}, Topic{Partitions: parts{hung}, Signs: signs{{SinceDeliveryMs: 1}}}, nil},
+		"deliveries unknown":     {metastore.Topic{Limits: metastore.Limits{Concurrency: 1}}, Topic{Partitions: parts{hung}, Silent: true}, nil},
 		"a busy worker":          {Topic: Topic{Partitions: parts{hung}}},
 		"a job of two hours":     {Topic: Topic{Partitions: parts{{LeaseAge: 2 * time.Hour}}}, want: []Kind{LongJob}},
 

@@ -95,6 +95,14 @@ func TestClusterTotals(t *testing.T) {
 	require.Equal(t, "its owner is dead", c.topic(info, "").Parts[1].Note)
 }
 
+func TestConsumersOfASilentMemberAreNotCalledAbsent(t *testing.T) {
+	c := &clusterView{members: []member{{current: true}, {}}}
+	detail := &topicDetail{Parts: []partitionStatus{{figures: figures{Waiting: 1, AgeS: 60}}}}
+	require.Empty(t, c.verdict(&metastore.Topic{}, detail))
+	c.members[1].Dead = true
+	require.Equal(t, health.NoConsumers, c.verdict(&metastore.Topic{}, detail)[0].Kind)
+}
+
 func TestStatusOfATrackedTopic(t *testing.T) {
 	r := newRig(t, Config{})
 	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, MaxInFlight: 1, Tracked: true})

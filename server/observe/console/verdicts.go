@@ -28,6 +28,7 @@ func (c *Console) verdicts() map[string]health.Verdict {
 func (c *clusterView) verdict(info *metastore.Topic, t *topicDetail) health.Verdict {
 	facts := health.Topic{Settings: info, TakesDeadLetters: c.takesDeadLetters[info.Name], Consumers: t.Consumers}
 	for i := range c.members {
+		facts.Silent = facts.Silent || !c.members[i].current && c.members[i].Alive()
 		// A member that does not know this incarnation yet has seen nothing of it.
 		if r := c.members[i].topic(info); c.members[i].current && r.ID != "" {
 			facts.Signs = append(facts.Signs, r.Signs)
