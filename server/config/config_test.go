@@ -254,6 +254,13 @@ func TestFileIsStrict(t *testing.T) {
 	require.Equal(t, []string{"storage.high_watermark_sync_interval_ms (from the file narad.json, line 1) has no effect"}, l.Warnings)
 }
 
+func TestListOfOneNumberCanBeTypedAsPrinted(t *testing.T) {
+	l, err := load(file(`{"remotes":{"allowed_ports":8443}}`))
+	require.NoError(t, err)
+	require.Equal(t, []string{"8443"}, l.Remotes.AllowedPorts)
+	require.Len(t, problems(t, file(`{"remotes":{"allowed_ports":4.5}}`)), 1)
+}
+
 // The error lists all problems.
 func TestAllProblemsAreReported(t *testing.T) {
 	from := file(`{"http":{"addr":"x","nonsense":1},"log":{"level":"loud"}}`)

@@ -133,6 +133,9 @@ func (k kind) textOf(raw json.RawMessage) (value, wrong string) {
 		if first == '[' {
 			return listText(raw)
 		}
+		if isDigit(rune(first)) { // a list of one number is printed as that number
+			return string(raw), ""
+		}
 	}
 	if first != '"' {
 		return "", k.String()

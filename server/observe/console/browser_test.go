@@ -193,6 +193,7 @@ func TestPageInABrowser(t *testing.T) {
 	p.do(chromedp.KeyEvent("\r")) // a refresh keeps the focus
 	p.shows("h1", "orders.created")
 	require.Equal(t, 3, p.count("#parts tbody tr"))
+	require.Regexp(t, `visibility timeout \d+[dhms]`, p.text("body"), "as --visibility takes it")
 
 	p.click("#pause")
 	p.shows("#live", "frozen")

@@ -1,6 +1,6 @@
 // The console. It polls status/data and renders one of three views, which the URL's fragment
 // selects: the cluster, a topic or a node.
-import { at, chart, draw, last, make, number, plural, point, rate, render, request, size, span, tag, toast, verbatim } from "./ui.js";
+import { at, chart, draw, duration, last, make, number, plural, point, rate, render, request, size, span, tag, toast, verbatim } from "./ui.js";
 import { closeDialogs, forgetPeek, partitionOptions, pause, peek, purge, redrive, send } from "./messages.js";
 import { list, showOpen } from "./open.js";
 
@@ -244,8 +244,8 @@ function topicView(s) {
   return {
     title: t.name,
     about: [
-      t.retention_ms ? "retention " + span(t.retention_ms / 1000) : "kept forever",
-      t.retention_ms > 0 && (t.expires ? " · open messages expire" : " · open messages are kept"), " · visibility timeout " + span(t.visibility_timeout_ms / 1000),
+      t.retention_ms ? "retention " + duration(t.retention_ms) : "kept forever",
+      t.retention_ms > 0 && (t.expires ? " · open messages expire" : " · open messages are kept"), " · visibility timeout " + duration(t.visibility_timeout_ms),
       t.replicas && ` · ${t.replicas} copies`,
       t.delete_acked && " · deletes acked messages", t.max_size_bytes && " · size limit " + size(t.max_size_bytes),
       t.concurrency && ` · concurrency ${number(t.concurrency)}`, t.rate && " · rate " + t.rate,

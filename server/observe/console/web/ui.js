@@ -87,6 +87,16 @@ export function span(s) {
   return Math.floor(s / 86400) + " d";
 }
 
+// duration formats a setting exactly, as flags take it: "7d", "1h30m".
+export function duration(ms) {
+  let text = "";
+  for (const [unit, length] of [["d", 86400e3], ["h", 3600e3], ["m", 60e3], ["s", 1e3], ["ms", 1]]) {
+    if (ms >= length) text += Math.floor(ms / length) + unit;
+    ms %= length;
+  }
+  return text || "0s";
+}
+
 const steps = 90; // from one side of a chart to the other
 
 // pointer is the chart under the mouse, and how many samples ago it points.
