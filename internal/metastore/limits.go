@@ -143,7 +143,8 @@ type Rate struct {
 
 const maxPerSecond = 10_000
 
-var errRate = fmt.Errorf("must be 1/m to %d/s, such as 10/s, 60/m or 1000/h, or none", maxPerSecond)
+var errRate = fmt.Errorf(
+	"must be 1/m to %d/s with a whole count, such as 10/s, 60/m or 1000/h, or none", maxPerSecond)
 
 var rateUnits = map[time.Duration]string{time.Second: "s", time.Minute: "m", time.Hour: "h"}
 

@@ -13,6 +13,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -189,16 +191,33 @@ func (l *Line) check() error {
 // milliseconds, or is a delay.
 const earliestDueMs, latestDueMs = 1e12, 1e13
 
-// checkDue returns an error if a line that was read would not be due when its author means.
-// dueInMs is the field of that name.
-func (l *Line) checkDue(dueInMs int64) error {
+// setDue takes the fields due_ms, which may be nil, and due_in_ms of a line that was read. It
+// returns an error if the line would not be due when its author means.
+func (l *Line) setDue(dueMs *int64, dueInMs int64) error {
+	if dueMs != nil {
+		l.DueMs = *dueMs
+	}
 	switch {
-	case l.DueMs != 0 && (l.DueMs < earliestDueMs || l.DueMs > latestDueMs):
+	case dueMs != nil && (l.DueMs < earliestDueMs || l.DueMs > latestDueMs):
 		return fmt.Errorf(`its "due_ms" is %d, which is in the year %d: it must be a Unix time in milliseconds`,
 			l.DueMs, time.UnixMilli(l.DueMs).UTC().Year())
 	case dueInMs != 0 && l.DueMs == 0 && l.State != client.StateLeased:
 		// A list writes it without due_ms only for the rest of a lease.
 		return errors.New(`its "due_in_ms" does not delay it: give "due_ms", a Unix time in milliseconds`)
+	}
+	return nil
+}
+
+// setHeaders takes the headers of a line that was read. It returns an error if one is null.
+func (l *Line) setHeaders(headers map[string]*string) error {
+	if headers != nil {
+		l.Headers = make(map[string]string, len(headers))
+	}
+	for _, name := range slices.Sorted(maps.Keys(headers)) {
+		if headers[name] == nil {
+			return fmt.Errorf("its header %.64q is null: it must be a string", name)
+		}
+		l.Headers[name] = *headers[name]
 	}
 	return nil
 }

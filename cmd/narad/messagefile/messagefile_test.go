@@ -178,6 +178,8 @@ func TestDueTimeThatCannotBeMeant(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"due_ms":1893456000`:                     "in the year 1970",
 		`"due_ms":3600000`:                        "in the year 1970",
+		`"due_ms":0`:                              "in the year 1970",
+		`"due_ms":null`:                           "",
 		`"due_ms":-1`:                             "in the year 1969",
 		`"due_ms":1893456000000000`:               "must be a Unix time in milliseconds",
 		`"due_in_ms":3600000`:                     "does not delay it",
@@ -194,6 +196,13 @@ func TestDueTimeThatCannotBeMeant(t *testing.T) {
 			require.ErrorContains(t, err, want, fields)
 		}
 	}
+}
+
+func TestNullIsNoHeaderValue(t *testing.T) {
+	_, err := readAll(`{"payload":"x","headers":{"a":null}}`, true)
+	require.ErrorContains(t, err, `its header "a" is null`)
+	_, err = readAll(`{"payload":"x","headers":null}`, true)
+	require.NoError(t, err)
 }
 
 func TestEditorsMayAddMarksAndSpacesToAnExport(t *testing.T) {

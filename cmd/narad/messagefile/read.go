@@ -82,6 +82,9 @@ func (r *Reader) parse(text []byte) (*Line, error) {
 		Line
 		listFields
 		framing
+		// These hide the fields of Line, which cannot tell 0 or null from a value that is left out.
+		DueMs   *int64             `json:"due_ms"`
+		Headers map[string]*string `json:"headers"`
 	}
 	// A field with a wrong name would otherwise be lost without a word.
 	if err := json.Unmarshal(text, &fields, json.RejectUnknownMembers(true)); err != nil {
@@ -101,7 +104,10 @@ func (r *Reader) parse(text []byte) (*Line, error) {
 	case lineErr != nil:
 		return nil, lineErr
 	}
-	if err := fields.Line.checkDue(fields.DueInMs); err != nil {
+	if err := fields.Line.setDue(fields.DueMs, fields.DueInMs); err != nil {
+		return nil, err
+	}
+	if err := fields.Line.setHeaders(fields.Headers); err != nil {
 		return nil, err
 	}
 	if r.export != nil {

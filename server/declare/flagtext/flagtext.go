@@ -9,6 +9,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -44,7 +45,9 @@ func AdaptAll(cmd *cobra.Command) {
 func Adapt(set *pflag.FlagSet) {
 	set.VisitAll(func(f *pflag.Flag) {
 		switch f.Value.Type() {
-		case "int", "int32", "int64", "uint", "uint32", "uint64":
+		case "int", "int32", "int64", "uint", "uint32":
+			f.Value = rewriting{f.Value, onlyDecimal}
+		case "uint64": // a seed, which the simulator may print in hexadecimal
 			f.Value = rewriting{f.Value, decimal}
 		case "float64":
 			f.Value = rewriting{f.Value, finite}
@@ -75,6 +78,14 @@ func alias(f *pflag.Flag, value string, words []string) {
 }
 
 func decimal(text string) (string, error) { return terms.Decimal(text), nil }
+
+// onlyDecimal refuses the prefixes 0x, 0o and 0b, with which pflag would choose another base.
+func onlyDecimal(text string) (string, error) {
+	if strings.ContainsAny(text, "xXoObB") {
+		return "", errors.New("expected a decimal number")
+	}
+	return decimal(text)
+}
 
 func finite(text string) (string, error) {
 	if v, _ := strconv.ParseFloat(text, 64); math.IsNaN(v) || math.IsInf(v, 0) {

@@ -12,6 +12,7 @@ func TestAdapt(t *testing.T) {
 	set.Int("int", 0, "")
 	set.Uint64("uint", 0, "")
 	set.Float64("float", 0, "")
+	set.Uint64("seed", 0, "")
 	set.Bool("bool", false, "")
 	set.Duration("duration", 0, "")
 	ZeroIs(set, "duration", "forever")
@@ -21,6 +22,7 @@ func TestAdapt(t *testing.T) {
 	for _, tc := range []struct{ flag, text, want string }{
 		{"int", "010", "10"}, {"int", "-09", "-9"}, {"int", "0_10", "10"}, {"int", "000", "0"},
 		{"int", "100", "100"}, {"uint", "0010", "10"}, {"float", "010", "10"}, {"float", "NaN", ""},
+		{"int", "0x10", ""}, {"int", "-0o10", ""}, {"int", "0B10", ""}, {"seed", "0x10", "16"},
 		{"bool", "yes", "true"}, {"bool", "no", "false"}, {"bool", "maybe", ""},
 		{"duration", "1d1h", "25h0m0s"}, {"duration", "forever", "0s"}, {"duration", "10", ""},
 	} {

@@ -25,3 +25,8 @@ func TestDurations(t *testing.T) {
 		require.ErrorIs(t, err, errDuration, text)
 	}
 }
+
+func TestFractionalRateIsExplained(t *testing.T) {
+	_, err := ParseRate("0.5/s")
+	require.ErrorContains(t, err, "whole count")
+}
