@@ -107,7 +107,9 @@ func factsOf(m *client.Message, c carrier) (facts []*fact) {
 	for _, f := range facts {
 		name := c.fold(f.own.name)
 		f.hasOwn = !f.isLargeAttribute() && c.allows(f.own) && owners[name] == nil
-		f.isExtra = !f.hasOwn && len(f.value) <= maxFactBytes || f.hasOwn && !c.delivers(f.own.name)
+		looksEncoded := strings.HasSuffix(c.fold(f.name), c.fold(encodedSuffix))
+		f.isExtra = !f.hasOwn && len(f.value) <= maxFactBytes ||
+			f.hasOwn && (!c.delivers(f.own.name) || looksEncoded)
 		if f.hasOwn {
 			owners[name] = f
 		} else if owner := owners[name]; owner != nil {
@@ -120,12 +122,15 @@ func factsOf(m *client.Message, c carrier) (facts []*fact) {
 // maxFactBytes saves encoding an attribute for which no carrier has room.
 const maxFactBytes = 64 << 10
 
+// encodedSuffix ends the name of a field whose value is in base64.
+const encodedSuffix = "-Base64"
+
 // encode returns f, in base64 if c would change its value.
 func encode(f field, c carrier) field {
 	if utf8.ValidString(f.value) && c.keeps(f.value) {
 		return f
 	}
-	return field{f.name + "-Base64", base64.StdEncoding.EncodeToString([]byte(f.value))}
+	return field{f.name + encodedSuffix, base64.StdEncoding.EncodeToString([]byte(f.value))}
 }
 
 // largest returns the largest of the facts that match, or nil.

@@ -226,3 +226,9 @@ func TestHeaderKeepsItsOwnNameWhereHTTPAllowsIt(t *testing.T) {
 	}
 	require.Equal(t, `{"headers":{"c-d":"2","c_d":"3","trace_id":"1"}}`, header.Get("X-Narad-Extra"))
 }
+
+func TestNameThatLooksEncodedIsAlsoInExtra(t *testing.T) {
+	header := new(Endpoint).headersOf(&client.Message{Headers: map[string]string{"a-base64": "1", "b": "ü"}})
+	require.Equal(t, "1", header.Get("X-Narad-Header-A-Base64"))
+	require.Equal(t, `{"headers":{"a-base64":"1"}}`, header.Get("X-Narad-Extra"))
+}
