@@ -65,6 +65,11 @@ func TestClusterFaultsTakeEffect(t *testing.T) {
 	}
 }
 
+func TestDamageToTheScrubsFileCostsNothing(t *testing.T) {
+	const text = "storage --scrub-interval 2s; topic t; produce t a; sleep 10s; stop; flip-bit scrub"
+	require.Empty(t, findings(t, text, 1))
+}
+
 // Damage excuses exactly what is beyond the promises.
 func TestWhatDamageExcuses(t *testing.T) {
 	const (

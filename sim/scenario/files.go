@@ -49,7 +49,7 @@ func (s *Scenario) layout() (paths []string) {
 			"fanout.cursors leader.clock filling manifest reproduced #.log.partial ledger-#.run.partial"
 		copies = "p# p#.filling p#.incoming-# p#.old-# p#.spare-# p#.aside-#"
 	)
-	add("", "clean clock lock reserve ingress/slow-appends")
+	add("", "clean clock lock reserve scrub ingress/slow-appends")
 	add("ingress/produce", wal)
 	add("ingress/parked/unreadable", wal)
 	if s.Nodes == 1 {
