@@ -7,9 +7,9 @@ package flagtext
 import (
 	"errors"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -79,9 +79,12 @@ func alias(f *pflag.Flag, value string, words []string) {
 
 func decimal(text string) (string, error) { return terms.Decimal(text), nil }
 
-// onlyDecimal refuses the prefixes 0x, 0o and 0b, with which pflag would choose another base.
+var basePrefix = regexp.MustCompile(`^[+-]?0[xXoObB]`)
+
+// onlyDecimal refuses a prefix with which pflag would choose another base. It leaves words to the
+// flag, which may know them.
 func onlyDecimal(text string) (string, error) {
-	if strings.ContainsAny(text, "xXoObB") {
+	if basePrefix.MatchString(text) {
 		return "", errors.New("expected a decimal number")
 	}
 	return decimal(text)
