@@ -198,7 +198,14 @@ func hasLabels(series, selector string) bool {
 	return true
 }
 
-// checkAlerts checks that the condition of no such alert holds in a cluster at rest.
+// isDeserved reports whether a series marks a topic whose jobs do all fail.
+func (w *alarmWatch) isDeserved(series string) bool {
+	return slices.ContainsFunc(w.topics, func(t alarmTopic) bool {
+		return t.fails() && hasLabels(series, `problem="failing",topic="`+t.Name+`"`)
+	})
+}
+
+// checkAlerts checks that the condition of no other such alert holds in a cluster at rest.
 func (w *alarmWatch) checkAlerts() {
 	alerts := thresholdAlert.FindAllStringSubmatch(string(must(os.ReadFile("../../deploy/alerts.yml"))), -1)
 	if !slices.ContainsFunc(alerts, func(m []string) bool { return strings.Contains(m[2], "unpersisted") }) {
@@ -210,7 +217,7 @@ func (w *alarmWatch) checkAlerts() {
 			name, _, _ := strings.Cut(series, "{")
 			for _, m := range alerts {
 				alert, gauge, labels, operator, threshold := m[1], m[2], m[3], m[4], m[5]
-				if name != gauge || !hasLabels(series, labels) {
+				if name != gauge || !hasLabels(series, labels) || w.isDeserved(series) {
 					continue
 				}
 				excess := must(strconv.ParseFloat(value, 64)) - must(strconv.ParseFloat(threshold, 64))
