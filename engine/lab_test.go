@@ -201,11 +201,6 @@ func (l *lab) partition() *partition.Partition {
 	return t.Partitions()[0]
 }
 
-// failReads makes every read fail in the files whose names end in suffix.
-func (l *lab) failReads(suffix string) {
-	l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: named(suffix)})
-}
-
 // batch consumes a batch and returns it.
 func (l *lab) batch(r *private.ConsumeRequest, count int) (got []*Delivery, err error) {
 	l.t.Helper()
