@@ -8,8 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/env"
+	"narad/sim"
 )
 
 // These tests drive a whole engine, and look into its partitions through export_test.go.
@@ -52,3 +54,10 @@ func TestLabIsCurrent(t *testing.T) {
 		require.True(t, bytes.HasSuffix(copied, code), `%s is stale; run "go generate ./engine/..."`, name)
 	}
 }
+
+// failReads makes every read fail in the files whose names end in suffix.
+func (l *lab) failReads(suffix string) {
+	l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: named(suffix)})
+}
+
+func isRemoval(v Event) bool { _, ok := v.(event.RetentionRemoved); return ok }

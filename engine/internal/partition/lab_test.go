@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/dispatch"
-	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/ledger"
 	"narad/engine/private"
@@ -202,11 +201,6 @@ func (l *lab) partition() *partition.Partition {
 	t, err := hostOf(l.engine).Topic("t")
 	require.NoError(l.t, err)
 	return t.Partitions()[0]
-}
-
-// failReads makes every read fail in the files whose names end in suffix.
-func (l *lab) failReads(suffix string) {
-	l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: named(suffix)})
 }
 
 // batch consumes a batch and returns it.
@@ -572,8 +566,6 @@ func (l *lab) reported(keep func(Event) bool) (all []Event) {
 	}
 	return all
 }
-
-func isRemoval(v Event) bool { _, ok := v.(event.RetentionRemoved); return ok }
 
 func (l *lab) oldest() (oldest int64) {
 	l.t.Helper()
