@@ -34,7 +34,7 @@ import (
 // before they drop the duplicate.
 //
 // When an operator deletes an original, a deletion record frees its ID for the records that follow;
-// see named_ids.go.
+// see operator_ids.go.
 
 const (
 	// maxDedupBytes bounds how far back the log is read to rebuild the deduplication table.

@@ -49,12 +49,38 @@
 // A leader's tenure.mu also comes between openMu and queueState.mu. All but queueState.mu are held
 // across I/O. None is held when a call returns, except during a [Retirement].
 //
-// # Reading order
+// # Files
 //
-// partition.go opens and closes a partition, and phase.go says when it may be served. Follow a
-// message through commit.go, take.go, ack.go and durability.go. Tracked topics begin in tracked.go,
-// replicated ones in replica.go, limits in throttle.go and fair.go, and the removal of messages in
-// retention.go and reclaim.go. The search for damage is in scrub.go.
+// A plain topic with one copy needs only these files. Read them first, and in this order:
+//
+//	partition.go    opening and closing the log and the lease table
+//	queuestate.go   the lease table's locks, which outlive an incarnation
+//	phase.go        when a partition may be served
+//	commit.go       a record is stored
+//	take.go         it is leased; replay.go reads it without a lease
+//	ack.go          it is settled; sweep.go expires the leases that are not
+//	durability.go   the ack reaches the disk
+//	retention.go    the record is removed
+//	lifecycle.go    the topic is edited, purged or deleted
+//	shared.go       what the partitions of a node have in common
+//
+// Every other file is named after its subject. Where a file has the bare name, start with it.
+//
+//	tracked*     the ledger of a tracked topic: retries, delays, order, fairness, dead letters
+//	lease*       leases that are offered first, or stored, and their receipts
+//	dedup*       dropping the repeats of an idempotent message
+//	throttle*    a topic's limits on concurrency and rate
+//	operator*    pausing a topic; listing its open messages, and acting on them
+//	retention_*  keeping unsettled jobs past their retention; counting what would expire
+//	reclaim*     removing the segments of acked messages
+//	compact*     shrinking the segments that cannot be removed yet
+//	replica*     a partition with three copies
+//	scrub*       the search for damage
+//	fanout       what child topics need from their parent
+//	move         handing a partition to another node
+//	idle         closing a partition that is not in use
+//	refused      skipping a partition whose files cannot be used
+//	stats        describing a partition, even a closed one
 //
 // # The calls, by caller
 //

@@ -12,11 +12,11 @@ import (
 // in memory first. The two implementations are ownFiles and groupLog:
 //
 //	             acks                                   the ledger of a tracked topic
-//	one copy     package committer: consumer.ahead      journal.go
+//	one copy     package committer: consumer.ahead      tracked_journal.go
 //	replicated   the group's log (replica.ship), and from there the files (replica_state.go)
 //
 // Both write on a timer, so a crash can undo the most recent acks. Only a change to a stored lease
-// (lease_save.go) and an operator's action on a message (named.go) are saved at once.
+// (lease_save.go) and an operator's action on a message (operator_act.go) are saved at once.
 type durability interface {
 	// tableChanged schedules a write of the lease table. p.queue.mu must not be held.
 	tableChanged()

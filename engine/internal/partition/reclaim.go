@@ -17,7 +17,7 @@ import (
 //
 //   - the frontier in a synced consumer.ahead has passed it (RCL-01),
 //   - the saved cursor of every child has passed it, and the partition is not moving (RCL-03),
-//   - no sender can resend one of its records (senders.go), and
+//   - no sender can resend one of its records (reclaim_senders.go), and
 //   - deduplication does not need it (reclaim_dedup.go).
 //
 // The reclaimer has no file of its own. Each process establishes these conditions again, and trusts

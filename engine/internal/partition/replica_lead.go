@@ -248,7 +248,7 @@ func (g *replicaGroup) Sequence(b []byte) error {
 	return nil
 }
 
-// isDeletion reports whether x has only a deletion record (named_ids.go). Like an ack, such a
+// isDeletion reports whether x has only a deletion record (operator_ids.go). Like an ack, such a
 // record may use the disk space below the free-space floor, because deleting messages is a way out
 // of a full disk.
 func isDeletion(x entry.Entry) bool {

@@ -44,8 +44,8 @@ type Host interface {
 	// MayResend reports whether the node's WAL could send a record again whose sequence number is
 	// below the ceiling.
 	MayResend(record.Ceiling) bool
-	// Senders reports which records the node may still send to partitions (senders.go). It may read
-	// the disk.
+	// Senders reports which records the node may still send to partitions (reclaim_senders.go). It
+	// may read the disk.
 	Senders() (routing.Senders, error)
 }
 

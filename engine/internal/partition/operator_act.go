@@ -20,7 +20,7 @@ import (
 // steps:
 //
 //   - It checks each name against the record at that offset (MSG-02).
-//   - It changes the ledger entries, once fetch.go has brought them into memory.
+//   - It changes the ledger entries, once tracked_fetch.go has brought them into memory.
 //   - It saves the consumer state. Unlike an ack, the action fails if the save does (MSG-03).
 //
 // In an ordered topic, a request that removes several messages of one key removes the latest first,

@@ -51,9 +51,9 @@ func (t *tracker) forward() (more bool, err error) {
 		if !p.halted() {
 			dying = l.Dying(maxLetters)
 		}
-		// A withheld message is being deleted, and its ID is freed or about to be (named_ids.go),
-		// so it must not be forwarded. End the batch before it: later messages may have the same
-		// key, and must not overtake it.
+		// A withheld message is being deleted, and its ID is freed or about to be
+		// (operator_ids.go), so it must not be forwarded. End the batch before it: later messages
+		// may have the same key, and must not overtake it.
 		isWithheld := func(e ledger.Entry) bool { return p.queue.isWithheld(e.Offset) }
 		if i := slices.IndexFunc(dying, isWithheld); i >= 0 {
 			dying = dying[:i]

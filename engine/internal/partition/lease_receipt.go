@@ -23,8 +23,8 @@ import (
 //   - Otherwise its checksum must match the record at its offset.
 //
 // In the second case the message's ledger entry may be in memory or in a run. It may also not
-// exist, if a crash has moved the ledger's mark back below the offset. fetch.go brings the entry
-// into memory before the receipt is applied.
+// exist, if a crash has moved the ledger's mark back below the offset. tracked_fetch.go brings the
+// entry into memory before the receipt is applied.
 
 var (
 	// errLedgerClosed reports that a handle cannot be checked yet, because it may belong to a
