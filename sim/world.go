@@ -30,6 +30,9 @@ type Options struct {
 	MayFail func() bool
 	// OnIncident, if not nil, is called at the instant of each [Incident]. It must not park.
 	OnIncident func(Incident)
+	// Tolerate, if not nil, is asked about each failure, and may let the run go on by returning
+	// true.
+	Tolerate func(error) bool
 	// FileKind, if not nil, classifies paths for the per-file counters in Stats.
 	FileKind func(path string) string
 	// Watchdog is how long a step may take in real time before the watchdog prints all stacks and
@@ -128,7 +131,7 @@ func (w *World) Stop() { w.stopped = true }
 
 // Fail ends the run with err after the current step. The first error wins.
 func (w *World) Fail(err error) {
-	if w.draining {
+	if w.draining || w.options.Tolerate != nil && w.options.Tolerate(err) {
 		return
 	}
 	if w.err == nil {

@@ -120,7 +120,7 @@ func (n *Node) readCopies(p *partition, next, at, length int64) {
 		}
 
 		if !n.Waive(UnreadableRecord, n.corruptionCause(p)) {
-			n.failPart(p, model.Violate("INV-04", "offset %d is visible but not on disk", have))
+			n.failPart(p, model.Violate("INV-04", "offset %d is visible but not on disk", model.Offset(have)))
 			return
 		}
 		p.records = append(p.records, nil) // stands for the unreadable record
@@ -218,7 +218,7 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 		switch {
 		case slices.Contains(p.records, twin):
 			return model.Violate("INV-15",
-				"record %d is stored as %v and again as offset %d", k.Origin.Seq, twin, k.Offset)
+				"record %d is stored as %v and again as offset %d", model.Record(k.Origin.Seq), twin, model.Offset(k.Offset))
 		case twin.home() == k.home(): // the partition has lost it
 			c.Waive(Duplicate, cmp.Or(volumeDestroyed.If(twin.Node.destroyed), Promotion))
 		case twin.Incarnation != k.Incarnation && (c.wasRedirected(k) || c.wasRedirected(twin)):
@@ -228,7 +228,7 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 			c.Goal("S-39 rerouted")
 		default:
 			return model.Violate("INV-15",
-				"record %d is stored as %v and again as %v", k.Origin.Seq, twin, k)
+				"record %d is stored as %v and again as %v", model.Record(k.Origin.Seq), twin, k)
 		}
 	}
 
@@ -244,16 +244,16 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 	case len(records) > e.attempts+e.again+len(e.tracked.hops):
 		return model.Violate("INV-15",
 			"message %d was produced %d times and accepted as %d records",
-			k.Message, e.attempts, len(records))
+			model.MessageID(k.Message), e.attempts, len(records))
 	case e.again > 0: // a re-ingested message keeps the partition of its old copy
 	case k.Redriven || k.Key.Topic != e.topic:
 	case !rerouted && !e.address.leadsTo(k.Key.Partition):
 		return model.Violate("INV-01",
-			"message %d is in the wrong partition and was not rerouted (WAL-24)", k.Message)
+			"message %d is in the wrong partition and was not rerouted (WAL-24)", model.MessageID(k.Message))
 	case pinned && e.acceptance.Incarnation != k.Incarnation:
 		return model.Violate("INV-01",
 			"message %d was accepted for incarnation %s under a valid membership lease, but is stored in %s",
-			k.Message, e.acceptance.Incarnation, k.Incarnation)
+			model.MessageID(k.Message), e.acceptance.Incarnation, k.Incarnation)
 	}
 	return nil
 }
@@ -311,5 +311,5 @@ func (n *Node) confirmed(at incKey, offset int64, seq uint64) {
 	}
 	n.fail(model.Violate("INV-03",
 		"record %d was confirmed as offset %d of %s/%d, but no owner stored it there",
-		seq, offset, at.Topic, at.Partition))
+		model.Record(seq), model.Offset(offset), at.Topic, at.Partition))
 }

@@ -42,7 +42,7 @@ func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Endin
 	if lost && !c.Waive(LostLease, c.causeExcept(ReplicaLag, last.at, last.path...)) {
 		n.failPart(p, model.Violate("INV-18",
 			"the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault between the nodes involved",
-			l.Offset, time.Duration(last.at)))
+			model.Offset(l.Offset), time.Duration(last.at)))
 	}
 
 	history.grant = &grant{node: n, run: n.run, p: p, at: c.now()}
@@ -88,7 +88,7 @@ func (c *Nodes) Returned(asked *Node, responses []*engine.Delivery) {
 func (c *Nodes) Holds(id int, d *engine.Delivery) error {
 	g := c.leases[d.Handle.Nonce]
 	if g == nil {
-		return model.Violate("INV-18", "message %d was delivered under an unknown nonce", id)
+		return model.Violate("INV-18", "message %d was delivered under an unknown nonce", model.MessageID(id))
 	}
 	if c.Waive(UncheckedDelivery, topicRemoved.If(g.p.gone)) {
 		return nil
@@ -117,7 +117,7 @@ func (c *Nodes) Replayed(id int, d *engine.Delivery, asked env.Instant) error {
 	}
 	return model.Violate("INV-01",
 		"message %d was replayed at %v from a topic %s whose removal was acknowledged at %v",
-		id, time.Duration(asked), d.Topic, time.Duration(source.outdated))
+		model.MessageID(id), time.Duration(asked), d.Topic, time.Duration(source.outdated))
 }
 
 // replayedFrom returns the newest incarnation that can have had a replayed record, or nil.
@@ -144,7 +144,7 @@ func (k *Copy) matches(d *engine.Delivery) bool {
 func (c *Nodes) notStored(id int, d *engine.Delivery) error {
 	return model.Violate("INV-01",
 		"message %d was delivered as offset %d of %s/%d with timestamp %d, but is stored at %v",
-		id, d.Offset, d.Topic, d.Partition, d.Timestamp.UnixMilli(), c.Messages.list[id].stored)
+		model.MessageID(id), model.Offset(d.Offset), d.Topic, d.Partition, d.Timestamp.UnixMilli(), c.Messages.list[id].stored)
 }
 
 // leaseOf returns the partition that granted a lease, or nil. alive reports whether the granting

@@ -54,7 +54,7 @@ func (s Sending) Accepted(ids []int, sure bool) {
 		if sure && owed.outdated < s.at {
 			n.fail(model.Violate("INV-02",
 				"message %d was accepted under a valid membership lease for an incarnation whose removal was acknowledged at %v",
-				ids[i], time.Duration(owed.outdated)))
+				model.MessageID(ids[i]), time.Duration(owed.outdated)))
 		}
 		if s.announced != nil && s.announced.createdIn > owed.createdIn {
 			owed = s.announced

@@ -238,7 +238,7 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 		n.checked[ownerCheck]++
 		if p := n.parts[v.Key]; !c.owns(n, p) {
 			n.failPart(p, model.Violate("INV-30",
-				"offset %d was leased although another volume owns the partition", v.Lease.Offset))
+				"offset %d was leased although another volume owns the partition", model.Offset(v.Lease.Offset)))
 		}
 	case event.PhaseChanged:
 		if v.To == event.Serving {
@@ -247,7 +247,7 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 	case event.Acked:
 		p := n.parts[v.Key]
 		if p.flipped {
-			n.failPart(p, model.Violate("INV-30", "offset %d was acked after the handover", v.Offset))
+			n.failPart(p, model.Violate("INV-30", "offset %d was acked after the handover", model.Offset(v.Offset)))
 		} else if v.Offset < int64(len(p.records)) {
 			p.records[v.Offset].Acked = true
 		}
@@ -295,7 +295,7 @@ func (n *Node) reingests(v move.Reingesting) {
 		if o < int64(len(owned)) && owned[o].since <= v.Place.Epoch && owned[o].Message == id {
 			n.fail(model.Violate("INV-30",
 				"offset %d of %v was re-ingested although its owner has it",
-				v.Offsets[i], v.Place.Key()))
+				model.Offset(v.Offsets[i]), v.Place.Key()))
 		}
 	}
 }

@@ -62,10 +62,10 @@ func Rewritten(d *disk.Disk, dir string, v segment.Compacting) (dropped []int64,
 	was := recordsIn(fileContents(d, dir+"/"+segment.File{Base: v.Base}.Name()))
 	now := recordsIn(fileContents(d, file))
 	if int64(len(now)) != v.End-v.Base {
-		return nil, model.Violate("RCL-06", "%s has %d records instead of %d", file, len(now), v.End-v.Base)
+		return nil, model.Violate("RCL-06", "%s has %d records instead of %d", model.File(file), len(now), v.End-v.Base)
 	}
 	if lost := d.ContentsAtRisk(file); lost != "" && !d.Lied() {
-		return nil, model.Violate("RCL-06", "%s replaces a segment, but is not durable: %s", file, lost)
+		return nil, model.Violate("RCL-06", "%s replaces a segment, but is not durable: %s", model.File(file), lost)
 	}
 	for i, r := range now {
 		offset, tombstone := v.Base+int64(i), r.Fields.IsTombstone()
@@ -80,7 +80,7 @@ func Rewritten(d *disk.Disk, dir string, v segment.Compacting) (dropped []int64,
 		same := bytes.Equal(r.Key, old.Key) && bytes.Equal(r.Fields, old.Fields) &&
 			bytes.Equal(r.Payload, old.Payload)
 		if r.origin != old.origin || r.CommittedMs != old.CommittedMs || (!same && !tombstone) {
-			return nil, model.Violate("RCL-06", "%s has changed the record at offset %d", file, offset)
+			return nil, model.Violate("RCL-06", "%s has changed the record at offset %d", model.File(file), model.Offset(offset))
 		}
 	}
 	return dropped, nil
@@ -107,7 +107,7 @@ func (n *Node) compacting(p *partition, v segment.Compacting) error {
 	}
 	for _, offset := range dropped {
 		if !p.model.IsDurablySettled(offset) {
-			return model.Violate("RCL-06", "offset %d was compacted, but is not durably settled", offset)
+			return model.Violate("RCL-06", "offset %d was compacted, but is not durably settled", model.Offset(offset))
 		}
 	}
 	n.noteDroppedIDs(p, v)

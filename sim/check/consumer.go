@@ -260,12 +260,12 @@ func (p *partition) onlyRecent(recovered *model.Snapshot) error {
 		if s, safe := within(p.slots.durableSafe, at); safe {
 			return model.Violate("INV-09",
 				"the ack of offset %d was lost, although it was %v older than the power-loss window",
-				o, time.Duration(s.to-at))
+				model.Offset(o), time.Duration(s.to-at))
 		}
 		if s, safe := within(p.slots.cachedSafe, at); safe {
 			return model.Violate("INV-08",
 				"the ack of offset %d was lost, although it was %v older than the process-crash window",
-				o, time.Duration(s.to-at))
+				model.Offset(o), time.Duration(s.to-at))
 		}
 	}
 	return nil

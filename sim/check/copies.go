@@ -66,18 +66,18 @@ func (n *Node) recommitted(p *partition, v dispatch.Dispatched) {
 		return // a spill log's copy was recognised as this one, before the commit was reported
 	}
 	if n.log.sent[v.Seq] {
-		n.failPart(p, model.Violate("INV-15", "record %d was committed twice without a restart", v.Seq))
+		n.failPart(p, model.Violate("INV-15", "record %d was committed twice without a restart", model.Record(v.Seq)))
 	}
 	n.log.sent[v.Seq] = true
 	if v.Seq < n.log.recoveredAt && !n.spill.ever[v.Seq] {
 		n.failPart(p, model.Violate("INV-15",
 			"record %d was committed again, below the recovered checkpoint %d",
-			v.Seq, n.log.recoveredAt))
+			model.Record(v.Seq), n.log.recoveredAt))
 	}
 	at, again := n.log.storedAs[v.Seq]
 	if again && !n.Waive(Duplicate, n.duplicateCause(v.Seq, at, p)) {
 		n.failPart(p, model.Violate("INV-15",
-			"record %d is stored as offset %d and again as offset %d", v.Seq, at.offset, v.Offset))
+			"record %d is stored as offset %d and again as offset %d", model.Record(v.Seq), model.Offset(at.offset), model.Offset(v.Offset)))
 	}
 	n.log.storedAs[v.Seq] = location{p, v.Offset}
 }
@@ -100,11 +100,11 @@ func (n *Node) recognised(p *partition, v dispatch.Recognised) {
 	case found && (at.p != p || at.offset != v.Offset) && !at.mayBeGone():
 		n.failPart(p, model.Violate("INV-15",
 			"record %d is stored as offset %d but was deduplicated against offset %d",
-			v.Seq, at.offset, v.Offset))
+			model.Record(v.Seq), model.Offset(at.offset), model.Offset(v.Offset)))
 	case taken && seq != v.Seq, v.Offset >= p.model.HW:
 		n.failPart(p, model.Violate("INV-02",
 			"record %d was deduplicated against offset %d, which holds a different record",
-			v.Seq, v.Offset))
+			model.Record(v.Seq), model.Offset(v.Offset)))
 	}
 	n.log.sent[v.Seq] = true
 	delete(p.stored.waiting, v.Offset)
@@ -123,7 +123,7 @@ func (n *Node) allConfirmed() {
 		offsets := slices.Sorted(maps.Keys(p.stored.waiting))
 		n.failPart(p, model.Violate("INV-15",
 			"offset %d and %d more are stored and visible, but their commits were never confirmed",
-			offsets[0], len(offsets)-1))
+			model.Offset(offsets[0]), len(offsets)-1))
 	}
 }
 
@@ -175,7 +175,7 @@ func (m *Messages) Copies() error {
 			case !c.p.stored.unconfirmed[c.offset] && !c.p.stored.waiting[c.offset]:
 				return model.Violate("INV-15",
 					"message %d is stored at %s/%d offset %d, but no commit wrote it there",
-					id, c.p.key.Topic, c.p.key.Partition, c.offset)
+					model.MessageID(id), c.p.key.Topic, c.p.key.Partition, model.Offset(c.offset))
 			}
 		}
 
@@ -183,11 +183,11 @@ func (m *Messages) Copies() error {
 		if whole > produced {
 			return model.Violate("INV-15",
 				"message %d was produced %d times and is stored %d times: %v",
-				id, produced, whole, e.where())
+				model.MessageID(id), produced, whole, e.where())
 		}
 		if len(seqs) > produced {
 			return model.Violate("INV-15",
-				"message %d was produced %d times and accepted as %d records", id, produced, len(seqs))
+				"message %d was produced %d times and accepted as %d records", model.MessageID(id), produced, len(seqs))
 		}
 	}
 	return nil

@@ -96,7 +96,7 @@ func (n *Node) corruptSkipped(p *partition, v event.CorruptSkipped) {
 	default:
 		n.failPart(p, model.Violate("INV-02",
 			"offset %d was skipped as corrupt although no corruption was injected: %v",
-			v.Offset, v.Err))
+			model.Offset(v.Offset), v.Err))
 		return
 	}
 	before, _ := p.model.Committed()

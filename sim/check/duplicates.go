@@ -167,7 +167,7 @@ func (n *Node) dropped(p *partition, offset int64) {
 	unreadable := slices.Contains(p.records[:offset], nil)
 	if !unreadable || !n.Waive(UncheckedDuplicate, bitRot) {
 		n.failPart(p, model.Violate("RTY-11", "offset %d was dropped as a duplicate, but no record of message %d "+
-			"before it and within the limits %+v is or will be delivered", offset, k.Message, k.limits))
+			"before it and within the limits %+v is or will be delivered", model.Offset(offset), model.MessageID(k.Message), k.limits))
 	}
 }
 
@@ -267,7 +267,7 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 		}
 		if !n.Waive(DuplicateWithOneID, cause) {
 			n.failPart(p, model.Violate("RTY-12",
-				"offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
+				"offset %d is leased, although offset %d has the same ID", model.Offset(k.Offset), model.Offset(twin.Offset)))
 		}
 	}
 }

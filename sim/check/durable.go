@@ -203,14 +203,14 @@ func (n *Node) survives(invariant, what, path string, from, to int64) {
 	n.checked[durableCheck]++
 	if lost := n.Machine.Disk().AtRisk(path, from, to); lost != "" {
 		n.fail(model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s",
-			what, path, lost))
+			what, model.File(path), lost))
 	}
 }
 
 // staysGone checks that a power loss could not resurrect a removed file.
 func (n *Node) staysGone(invariant, what, path string) {
 	if n.Machine.Disk().MayReturn(path) {
-		n.fail(model.Violate(invariant, "%s, but a power loss now could bring back %s", what, path))
+		n.fail(model.Violate(invariant, "%s, but a power loss now could bring back %s", what, model.File(path)))
 	}
 }
 
@@ -218,7 +218,7 @@ func (n *Node) staysGone(invariant, what, path string) {
 func (n *Node) staysCut(invariant, what, path string) {
 	if n.Machine.Disk().MayGrow(path) {
 		n.fail(model.Violate(invariant, "%s, but a power loss now could bring back the end of %s",
-			what, path))
+			what, model.File(path)))
 	}
 }
 
@@ -458,7 +458,7 @@ func (n *Node) stampsRise(p *partition, before int64, v segment.Committed) error
 		return nil
 	}
 	return model.Violate("INV-29", "offset %d has timestamp %d, before its predecessor's %d (Q-53)",
-		v.Base, v.StampMs, before)
+		model.Offset(v.Base), v.StampMs, before)
 }
 
 // Unlinked checks that the log's new start offset is durable before a segment file is removed.
@@ -495,7 +495,7 @@ func (n *Node) Unlinked(file string) {
 	}
 	if there && found && oldest <= int64(base) {
 		n.failPart(p, model.Violate("INV-29",
-			"%s was removed while the log's durable start is still offset %d (RET-04)", name, oldest))
+			"%s was removed while the log's durable start is still offset %d (RET-04)", name, model.Offset(oldest)))
 	}
 }
 
@@ -697,7 +697,7 @@ func (n *Node) durablySettled(p *partition) {
 	if missing, lost := p.model.Missing(p.model.Stopping(), onDisk); lost {
 		n.failPart(p, model.Violate("INV-10",
 			"after a graceful stop, settled offset %d is missing from the files: their frontier is %d, the lease table's was %d",
-			missing, s.Committed, committed))
+			model.Offset(missing), s.Committed, committed))
 	}
 }
 

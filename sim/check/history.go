@@ -143,7 +143,7 @@ func (n *Node) Histories(budget time.Duration) (v Verdict) {
 			default:
 				v.Illegal = model.Violate("INV-06",
 					"%s %s/%d offset %d: history is not linearizable:\n%s",
-					n.name, p.key.Topic, p.key.Partition, c.offset, c.describe())
+					model.Node(n.name), p.key.Topic, p.key.Partition, model.Offset(c.offset), c.describe())
 				return v
 			}
 		}

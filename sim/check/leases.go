@@ -36,7 +36,7 @@ func (n *Node) checkOffer(p *partition, t *terms, expiry env.Instant) {
 	n.Goal("RTY-16 offer expired")
 	if lasted := expiry.Sub(t.began); lasted > limit {
 		n.failPart(p, model.Violate("RTY-16",
-			"offset %d was leased for %v, although no consumer received it", t.offset, lasted))
+			"offset %d was leased for %v, although no consumer received it", model.Offset(t.offset), lasted))
 	}
 }
 
@@ -58,7 +58,7 @@ func (n *Node) leaseConfirmed(p *partition, t *terms) {
 	extended := t.extension != 0 || t.action.Op == private.OpExtend && t.action.For != 0
 	if t.tracked && !extended && !t.interrupted && lasts < t.length {
 		n.failPart(p, model.Violate("RTY-16",
-			"the lease of offset %d is confirmed for %v instead of %v", t.offset, lasts, t.length))
+			"the lease of offset %d is confirmed for %v instead of %v", model.Offset(t.offset), lasts, t.length))
 	}
 }
 
@@ -103,7 +103,7 @@ func (n *Node) checkOwed(p *partition, s ledger.State) {
 	for _, o := range slices.Sorted(maps.Keys(p.owed)) {
 		if s.Leases[o].Nonce != p.owed[o] {
 			n.failPart(p, model.Violate("RTY-17",
-				"the lease of offset %d has not outlasted a graceful stop or a move", o))
+				"the lease of offset %d has not outlasted a graceful stop or a move", model.Offset(o)))
 		}
 	}
 	p.owed = nil
@@ -116,7 +116,7 @@ func (n *Node) leaseResumed(p *partition, v event.LeaseResumed) {
 	t := n.Messages.terms[l.Nonce]
 	if t == nil || t.offset != l.Offset || t.embedded {
 		n.failPart(p, model.Violate("RTY-17",
-			"offset %d has resumed a lease that no remote consumer had", l.Offset))
+			"offset %d has resumed a lease that no remote consumer had", model.Offset(l.Offset)))
 		return
 	}
 	n.Goal("RTY-17 resumed")

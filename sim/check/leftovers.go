@@ -73,7 +73,7 @@ func (n *Node) checkWALTidy() {
 // old frames for their continuation (INV-03).
 func (n *Node) checkCut(v wal.TailCut) {
 	if n.peek(ingressPath+"/"+v.File, v.Offset, make([]byte, 1)) > 0 {
-		n.fail(model.Violate("INV-03", "%s goes on after the cut at byte %d", v.File, v.Offset))
+		n.fail(model.Violate("INV-03", "%s goes on after the cut at byte %d", model.File(v.File), v.Offset))
 	}
 }
 
@@ -87,7 +87,7 @@ func (n *Node) checkLogTidy(p *partition, oldest int64) {
 		base, isSegment := segmentBase(name)
 		if isSegment && int64(base) < oldest || strings.HasSuffix(name, logSuffix+".tmp") {
 			n.failPart(p, model.Violate("INV-32",
-				"the log was opened from offset %d, but %s remains", oldest, name))
+				"the log was opened from offset %d, but %s remains", model.Offset(oldest), name))
 		}
 	}
 }

@@ -219,7 +219,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 func (n *Node) checkKept(v event.DirectoryKept) {
 	for _, s := range n.cycle.order {
 		if s.gone && s.key.incarnation == v.Incarnation {
-			n.fail(model.Violate("INV-32", "%s was quarantined although its topic has ended", v.Path))
+			n.fail(model.Violate("INV-32", "%s was quarantined although its topic has ended", model.File(v.Path)))
 		}
 	}
 }
@@ -373,7 +373,7 @@ func (n *Node) NotFound(name string, asked env.Instant) error {
 	if existed {
 		return model.Violate("INV-02",
 			"%s: a request to %s sent at %v got \"no such topic\", although the topic existed throughout",
-			n.name, name, time.Duration(asked))
+			model.Node(n.name), name, time.Duration(asked))
 	}
 	return nil
 }
@@ -414,7 +414,7 @@ func (n *Node) mayDiscard(seq uint64) {
 	if !n.isGone(key) {
 		n.fail(model.Violate("INV-02",
 			"record %d was discarded although %s, incarnation %s, still exists",
-			seq, key.name, key.incarnation))
+			model.Record(seq), key.name, key.incarnation))
 	}
 }
 
@@ -593,7 +593,7 @@ func (n *Node) Belongs(id int, d *engine.Delivery) error {
 	if p == nil {
 		return model.Violate("INV-01",
 			"message %d was delivered with nonce %d, which no lease table for %s/%d ever issued",
-			id, d.Handle.Nonce, d.Topic, d.Partition)
+			model.MessageID(id), d.Handle.Nonce, d.Topic, d.Partition)
 	}
 	n.Messages.list[id].storedAt(location{p, d.Offset})
 	createdAt := n.cycle.known[topicKey{d.Topic, p.topic.ID}].createdAt
@@ -602,7 +602,7 @@ func (n *Node) Belongs(id int, d *engine.Delivery) error {
 	if createdLater && n.Messages.list[id].hopsTo(d.Topic) == 0 {
 		return model.Violate("INV-01",
 			"message %d was accepted at %v but delivered from incarnation %s of %s, created at %v",
-			id, time.Duration(end), p.topic.ID, d.Topic, time.Duration(createdAt))
+			model.MessageID(id), time.Duration(end), p.topic.ID, d.Topic, time.Duration(createdAt))
 	}
 	return n.holds(p, d.Offset, id)
 }
@@ -618,13 +618,13 @@ func (n *Node) Residue(names []string) error {
 	}
 	for _, name := range names {
 		if !living[name] {
-			return model.Violate("INV-32", "%s: topics/%s belongs to no topic", n.name, name)
+			return model.Violate("INV-32", "%s: topics/%s belongs to no topic", model.Node(n.name), name)
 		}
 		delete(living, name)
 	}
 	if len(living) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(living)))
-		return model.Violate("INV-02", "%s: topic %s has no directory", n.name, name)
+		return model.Violate("INV-02", "%s: topic %s has no directory", model.Node(n.name), name)
 	}
 	return nil
 }

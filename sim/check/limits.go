@@ -294,7 +294,7 @@ func (c *Limits) leased(node string, t *limitedTable, v event.Leased) error {
 		c.checked[limitCheck]++
 		if others := c.leasesBeside(t); others >= limit {
 			return model.Violate("LIM-01", "offset %d of %v is leased beside %d others, but the topic's "+
-				"concurrency is %d", v.Lease.Offset, v.Key, others, limit)
+				"concurrency is %d", model.Offset(v.Lease.Offset), v.Key, others, limit)
 		}
 	}
 	c.follow(t)

@@ -68,7 +68,7 @@ func (c *Majority) Accepted(id int) error {
 	if len(p.disks) < 2 {
 		return model.Violate("REP-02",
 			"message %d got a 202, but only %d of its 3 copies would survive a power loss now",
-			id, len(p.disks))
+			model.MessageID(id), len(p.disks))
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func (c *Majority) Voted(m *sim.Machine, v group.Event) error {
 	}
 	return model.Violate("REP-02",
 		"%s has voted in term %d of group %d, but a power loss now would erase the vote from %s",
-		m.Name(), v.Term, v.Group+1, RaftLogDir)
+		m.Name(), v.Term, model.Group(v.Group+1), RaftLogDir)
 }
 
 // Checks returns how often the checks have run.

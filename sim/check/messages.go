@@ -222,21 +222,21 @@ func (m *Messages) provenance(node string, d *engine.Delivery) (int, error) {
 	e := &m.list[id]
 	switch {
 	case e.attempts == 0:
-		return 0, model.Violate("INV-01", "message %d was delivered before it was produced", id)
+		return 0, model.Violate("INV-01", "message %d was delivered before it was produced", model.MessageID(id))
 	case !e.belongsIn(d.Topic) || e.node != node:
 		return 0, model.Violate("INV-01", "message %d of %s on %s was delivered from %s on %s",
-			id, e.topic, e.node, d.Topic, node)
+			model.MessageID(id), e.topic, e.node, d.Topic, node)
 	case !bytes.Equal(e.payload, d.Payload):
-		return 0, model.Violate("INV-01", "message %d was delivered with a different payload", id)
+		return 0, model.Violate("INV-01", "message %d was delivered with a different payload", model.MessageID(id))
 	case !bytes.Equal(e.address.Key, d.Key):
 		return 0, model.Violate("INV-01",
-			"message %d was produced with key %q but delivered with %q", id, e.address.Key, d.Key)
+			"message %d was produced with key %q but delivered with %q", model.MessageID(id), e.address.Key, d.Key)
 	case len(e.stored) > 0: // the cluster checks have verified its location
 	case e.hopsTo(d.Topic) > 0: // the node that dead-lettered or redrove it chose the partition
 	case !e.address.leadsTo(d.Partition) && !m.wasRerouted(e, d.Partition):
 		return 0, model.Violate("INV-01",
 			"message %d, key %q, was sent to partition %d but delivered from %d; the topic has %d to %d partitions (WAL-24)",
-			id, e.address.Key, e.address.Partition, d.Partition, e.address.MinPartitions,
+			model.MessageID(id), e.address.Key, e.address.Partition, d.Partition, e.address.MinPartitions,
 			e.address.MaxPartitions)
 	}
 	return id, nil
@@ -245,7 +245,7 @@ func (m *Messages) provenance(node string, d *engine.Delivery) (int, error) {
 // Intact checks that nothing overwrites a message's buffers while a client holds it.
 func (m *Messages) Intact(id int, d *engine.Delivery) error {
 	if e := &m.list[id]; !bytes.Equal(e.payload, d.Payload) || !bytes.Equal(e.address.Key, d.Key) {
-		return model.Violate("INV-01", "message %d was modified while the client held it", id)
+		return model.Violate("INV-01", "message %d was modified while the client held it", model.MessageID(id))
 	}
 	return nil
 }
@@ -267,11 +267,11 @@ func Batch(responses []*engine.Delivery, asked, fits int) error {
 		}
 		if seen && d.Offset <= before && d.DeliveryCount == 0 {
 			return model.Violate("INV-28", "a batch has offset %d of partition %d after offset %d",
-				d.Offset, d.Partition, before)
+				model.Offset(d.Offset), d.Partition, model.Offset(before))
 		}
 		last[d.Partition] = d.Offset
 		if bytes >= engine.MaxConsumeBytes {
-			return model.Violate("INV-28", "a batch continues past %d bytes with message %d", bytes, i)
+			return model.Violate("INV-28", "a batch continues past %d bytes with message %d", bytes, model.MessageID(i))
 		}
 		bytes += d.Size()
 	}
@@ -320,7 +320,7 @@ func (m *Messages) Lost() error {
 			}
 			return model.Violate("INV-02",
 				"message %d of %s, first sent at %v, got a 202 at %v but was never acked; it was delivered %d times and stored at %v",
-				id, e.topic, time.Duration(e.first), time.Duration(e.responded), e.deliveries,
+				model.MessageID(id), e.topic, time.Duration(e.first), time.Duration(e.responded), e.deliveries,
 				e.where())
 		}
 	}
@@ -349,7 +349,7 @@ func (m *Messages) Produced(topic string, key, payload []byte) (id, copies int, 
 	e := &m.list[id]
 	if e.topic != topic || !bytes.Equal(e.payload, payload) || !bytes.Equal(e.address.Key, key) {
 		return 0, 0, model.Violate("INV-01",
-			"message %d arrived with a different topic, key or payload", id)
+			"message %d arrived with a different topic, key or payload", model.MessageID(id))
 	}
 	return id, len(e.originals(topic)), nil
 }

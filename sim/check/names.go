@@ -49,7 +49,7 @@ func (n *Node) checkNamed(file string) {
 	n.checked[durableCheck]++
 	if lost := n.Machine.Disk().ContentsAtRisk(file); lost != "" {
 		n.fail(model.Violate("INV-02",
-			"%s has got its name, but a power loss now could lose part of it: %s", file, lost))
+			"%s has got its name, but a power loss now could lose part of it: %s", model.File(file), lost))
 	}
 }
 
@@ -64,7 +64,7 @@ func (n *Node) checkRecognized(file string) {
 	entry, _, err := d.Lookup(d.Root(), file)
 	entry.Name = path.Base(file)
 	if err == nil && !entry.Dir && !metastore.IsTopicDir([]vfs.Info{entry}) {
-		n.fail(model.Violate("INV-32", "the engine would not recognize its own file %s", file))
+		n.fail(model.Violate("INV-32", "the engine would not recognize its own file %s", model.File(file)))
 	}
 }
 
@@ -115,7 +115,7 @@ func (n *Node) checkRemovedBelow(p *partition, oldest int64) {
 	for _, name := range n.list(p.directory()) {
 		if base, isSegment := segmentBase(name); isSegment && int64(base) < oldest {
 			n.failPart(p, model.Violate("INV-32",
-				"the log was cut to offset %d, but %s remains", oldest, name))
+				"the log was cut to offset %d, but %s remains", model.Offset(oldest), name))
 		}
 	}
 	last := n.removals[p.directory()]

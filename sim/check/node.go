@@ -253,13 +253,13 @@ func describeEvent(v engine.Event) string {
 // fail ends the simulation if err is not nil, adding the node's name.
 func (n *Node) fail(err error) {
 	if err != nil {
-		n.World.Fail(fmt.Errorf("%s: %w", n.name, err))
+		n.World.Fail(fmt.Errorf("%s: %w", n.name, model.About(err, model.Node(n.name))))
 	}
 }
 
 func (n *Node) failPart(p *partition, err error) {
 	if err != nil {
-		n.World.Fail(fmt.Errorf("%s %s/%d: %w", n.name, p.key.Topic, p.key.Partition, err))
+		n.fail(fmt.Errorf("%s/%d: %w", p.key.Topic, p.key.Partition, model.About(err, p.key)))
 	}
 }
 
@@ -387,7 +387,7 @@ func (n *Node) see(v engine.Event) {
 		n.seeConsumer(v.Event)
 	case dispatch.RecordHeld:
 		if n.cluster == nil { // a cluster member may wait for the leader's word on any record
-			n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", v.Seq, v.Err))
+			n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", model.Record(v.Seq), v.Err))
 		}
 	case event.PartitionRefused:
 		if p := n.parts[v.Key]; p != nil {
@@ -440,7 +440,7 @@ func (n *Node) Redelivery(monotonic env.Instant) {
 		o, late := p.model.Overdue(int64(monotonic), int64(slack))
 		if late && !n.waivePause(LateExpiry, 2*slack) {
 			n.failPart(p, model.Violate("INV-23",
-				"the lease of offset %d expired more than %v ago and was not released", o, slack))
+				"the lease of offset %d expired more than %v ago and was not released", model.Offset(o), slack))
 		}
 	}
 }

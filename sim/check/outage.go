@@ -174,7 +174,7 @@ func (n *Node) callBegan(v dispatch.CallBegan) {
 		if k.cause == "" && !gone && n.cluster.Exists(k.Copy) && slices.Contains(v.Origins, k.Origin) {
 			n.fail(model.Violate("INV-15",
 				"record %d is sent to %v although it is stored as %v, which is available",
-				k.Origin.Seq, v.At, k.Copy))
+				model.Record(k.Origin.Seq), v.At, k.Copy))
 		}
 	}
 	for _, origin := range v.Origins {

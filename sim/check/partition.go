@@ -103,7 +103,7 @@ func (n *Node) inOrder(p *partition, v dispatch.Dispatched) {
 	}
 	if v.Seq <= p.dispatched && n.Incarnation(v.Key.Topic) == p.topic.ID && !p.succeeds {
 		n.failPart(p, model.Violate("ORD-02",
-			"record %d was committed after record %d of the same partition", v.Seq, p.dispatched))
+			"record %d was committed after record %d of the same partition", model.Record(v.Seq), model.Record(p.dispatched)))
 	}
 	p.dispatched = v.Seq
 }
@@ -129,7 +129,7 @@ func (n *Node) seeLog(p *partition, v segment.Event) {
 		if v.Base != p.model.HW {
 			n.failPart(p, model.Violate("INV-04",
 				"commit at offset %d, but the high watermark was %d; offsets must be dense (LOG-07)",
-				v.Base, p.model.HW))
+				model.Offset(v.Base), p.model.HW))
 		}
 		n.failPart(p, p.model.Advance(v.Next))
 	}
@@ -200,7 +200,7 @@ func (n *Node) acked(p *partition, v event.Acked) {
 	n.touched(p, v.At)
 	if p.foreign[int64(v.Nonce)] {
 		n.failPart(p, model.Violate("INV-01",
-			"offset %d was acked with a handle from a consume on an old incarnation", v.Offset))
+			"offset %d was acked with a handle from a consume on an old incarnation", model.Offset(v.Offset)))
 	}
 	p.freedByAck = p.model.Leases() == int(p.topic.MaxInFlight)
 	ahead := v.Offset > v.Committed
@@ -238,7 +238,7 @@ func (n *Node) checkNotBackdated(v event.Leased) error {
 	}
 	if early := proc.Env().Now().Sub(v.At); early > 0 {
 		return model.Violate("INV-05", "the lease of offset %d counts from %v before it was taken",
-			v.Lease.Offset, early)
+			model.Offset(v.Lease.Offset), early)
 	}
 	return nil
 }

@@ -59,7 +59,7 @@ func (n *Node) checkNotPaused(p *partition, v event.Leased) error {
 		return nil
 	}
 	return model.Violate("PAU-01", "offset %d was leased after its topic's pause had returned",
-		v.Lease.Offset)
+		model.Offset(v.Lease.Offset))
 }
 
 // delivers reports whether the partition must offer its messages. It follows the settings that the
@@ -108,7 +108,7 @@ func (c *Replicas) Consumed(node, topic string, asked env.Instant, got []*engine
 		if max(asked, c.sent[id].at) > p.since && !slices.Contains(p.unconfirmed, lessor) {
 			return model.Violate("PAU-02",
 				"%s delivered message %d after a pause of %s had returned without naming it as unconfirmed",
-				lessor, id, topic)
+				lessor, model.MessageID(id), topic)
 		}
 	}
 	return nil

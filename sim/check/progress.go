@@ -61,7 +61,7 @@ func (c *Progress) Undisturbed(since env.Instant) bool { return c.resumed <= sin
 func (c *Progress) Delivered(topic string, id int) (share float64, err error) {
 	i := slices.IndexFunc(c.owed, func(o *Owed) bool { return o.Topic == topic && o.Message == id })
 	if i < 0 && c.Undisturbed(c.sentAt[id]) {
-		return 0, model.Violate("INV-15", "message %d came to %s again without a cause", id, topic)
+		return 0, model.Violate("INV-15", "message %d came to %s again without a cause", model.MessageID(id), topic)
 	} else if i < 0 {
 		return 0, nil
 	}
@@ -89,7 +89,7 @@ func (c *Progress) checkOnTime(o *Owed) error {
 	if late := c.lateness(o); late > o.Within {
 		return model.Violate(o.Rule,
 			"message %d has been due in %s for %v while a consumer waits, and the limit is %v",
-			o.Message, o.Topic, late, o.Within)
+			model.MessageID(o.Message), o.Topic, late, o.Within)
 	}
 	return nil
 }
@@ -119,7 +119,7 @@ func (c *Progress) Freed(rule, file string, data []byte, before env.Instant) err
 		id, err := MessageID(data[at:])
 		if ackedAt, acked := c.ackedAt[id]; err == nil && acked && ackedAt < before {
 			return model.Violate(rule, "under steady load, %s still has message %d, %v after its ack",
-				file, id, c.Now().Sub(ackedAt).Round(time.Second))
+				model.File(file), model.MessageID(id), c.Now().Sub(ackedAt).Round(time.Second))
 		}
 		data = data[at+1:]
 	}

@@ -85,7 +85,7 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 		if quiet := time.Duration(int64(asked) - since); quiet > limit+maxDrift(limit) {
 			return model.Violate("INV-24",
 				"%s %s/%d: a consume found nothing after the partition had been quiet for %v; the frontier is %d, the high watermark %d, %d leases, %d acked ahead",
-				n.name, p.key.Topic, p.key.Partition, quiet, committed, p.model.HW,
+				model.Node(n.name), p.key.Topic, p.key.Partition, quiet, committed, p.model.HW,
 				p.model.Leases(), p.model.Ahead())
 		}
 	}
@@ -111,7 +111,7 @@ func (n *Node) Waited(asked env.Instant, wait time.Duration, fault Cause) error 
 	if tooShort || tooLong {
 		return model.Violate("API-02",
 			"%s: a consume returned empty after %v, but the requested wait was %v",
-			n.name, waited, wait)
+			model.Node(n.name), waited, wait)
 	}
 	return nil
 }
@@ -243,6 +243,6 @@ func (n *Node) changedByClosed(task int64, key engine.Key, what string) {
 	if r, ok := n.inert[task]; ok {
 		n.fail(model.Violate("INV-26",
 			"%s/%d: a consume holding a closed log %s after reserving offset %d",
-			key.Topic, key.Partition, what, r.offset))
+			key.Topic, key.Partition, what, model.Offset(r.offset)))
 	}
 }

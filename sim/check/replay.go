@@ -53,7 +53,7 @@ func (n *Node) ReplayFoundNothing(f Floor, offset int64) error {
 	if offset < f.hw && !n.waiveReplay(f) {
 		return model.Violate("INV-04",
 			"%s %s/%d: a replay of offset %d found nothing, but the high watermark was %d and the oldest offset %d (Q-50)",
-			n.name, f.p.key.Topic, f.p.key.Partition, offset, f.hw, f.low)
+			model.Node(n.name), f.p.key.Topic, f.p.key.Partition, model.Offset(offset), f.hw, model.Offset(f.low))
 	}
 	return nil
 }
@@ -68,11 +68,11 @@ func (n *Node) Replayed(f Floor, offset int64, id int) error {
 	case offset < f.low:
 		return model.Violate("INV-29",
 			"%s %s/%d: a replay of offset %d returned message %d, but the oldest offset was already %d (CON-09)",
-			n.name, f.p.key.Topic, f.p.key.Partition, offset, id, f.low)
+			model.Node(n.name), f.p.key.Topic, f.p.key.Partition, model.Offset(offset), model.MessageID(id), f.low)
 	case offset >= f.p.model.HW:
 		return model.Violate("INV-04",
 			"%s %s/%d: a replay of offset %d succeeded, but the high watermark is %d",
-			n.name, f.p.key.Topic, f.p.key.Partition, offset, f.p.model.HW)
+			model.Node(n.name), f.p.key.Topic, f.p.key.Partition, model.Offset(offset), f.p.model.HW)
 	}
 	return n.holds(f.p, offset, id)
 }
@@ -82,7 +82,7 @@ func (n *Node) holds(p *partition, offset int64, id int) error {
 	if before, seen := p.contents[offset]; seen && before != id {
 		return model.Violate("INV-04",
 			"%s %s/%d: offset %d holds message %d, but previously held message %d",
-			n.name, p.key.Topic, p.key.Partition, offset, id, before)
+			model.Node(n.name), p.key.Topic, p.key.Partition, model.Offset(offset), model.MessageID(id), model.MessageID(before))
 	}
 	if p.contents == nil {
 		p.contents = map[int64]int{}

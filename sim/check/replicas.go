@@ -174,7 +174,7 @@ func (c *Replicas) produced(id int, payload []byte, topic string) error {
 	k := c.Children[i]
 	repeated := m.attempts > 1 || m.ID != "" || c.isSingle(m.Topic)
 	if k.Parent != m.Topic || (m.acceptedAt < k.Asked && !repeated && !k.Remote) {
-		return model.Violate("REP-07", "%s has message %d, which it was never owed", topic, id)
+		return model.Violate("REP-07", "%s has message %d, which it was never owed", topic, model.MessageID(id))
 	}
 	return nil
 }
@@ -198,7 +198,7 @@ func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
 	}
 	if m.allSeen && !deadLetter && int(d.DeliveryCount) > seen.deliveries {
 		return model.Violate("REP-07", "delivery %d of message %d at %v has a count of %d",
-			seen.deliveries, id, at, d.DeliveryCount)
+			seen.deliveries, model.MessageID(id), at, d.DeliveryCount)
 	}
 	if c.Redrives && child < 0 && m.Incarnation != c.Current(m.Topic) {
 		return nil // it may be in any incarnation
@@ -210,9 +210,9 @@ func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
 	switch once := m.attempts == 1 || m.ID != ""; {
 	case deadLetter || c.Redrives || child >= 0: // see Repeated
 	case m.Partition.Pinned() && m.Partition.Index() != d.Partition:
-		return model.Violate("REP-05", "message %d was rerouted to %v", id, at)
+		return model.Violate("REP-05", "message %d was rerouted to %v", model.MessageID(id), at)
 	case once && len(seen.places) > 1:
-		return model.Violate("REP-05", "message %d is at all of %v", id, seen.places)
+		return model.Violate("REP-05", "message %d is at all of %v", model.MessageID(id), seen.places)
 	}
 	return nil
 }
@@ -242,11 +242,11 @@ func (c *Replicas) Shipped(child string, id int, payload []byte) error {
 	}
 	m := c.sent[id]
 	if m.attempts == 0 {
-		return model.Violate("REP-03", "message %d was refused, but has reached %s", id, child)
+		return model.Violate("REP-03", "message %d was refused, but has reached %s", model.MessageID(id), child)
 	}
 	seen := &m.copies[c.child(child)]
 	if seen.settled && m.allSeen && c.NoFailover && m.ID == "" {
-		return model.Violate("REP-04", "the remote child got message %d again without any failure", id)
+		return model.Violate("REP-04", "the remote child got message %d again without any failure", model.MessageID(id))
 	}
 	seen.settled = true
 	return nil
@@ -296,7 +296,7 @@ func (c *Replicas) Repeated() error {
 		for i, k := range c.Children {
 			excused := c.mayBeLost(m, k.Parent, k.Name) || c.mayBeCopiedAgain(m, k)
 			if got := m.copies[i].places; len(got) > stored && !excused {
-				return model.Violate("REP-07", "message %d is at all of %v", id, got)
+				return model.Violate("REP-07", "message %d is at all of %v", model.MessageID(id), got)
 			}
 		}
 	}
@@ -322,7 +322,7 @@ func (c *Replicas) Replayed(was engine.Delivery, d *engine.Delivery) error {
 		return nil
 	}
 	return model.Violate("REP-05", "offset %d of %s/%d held %.10q of %v, and now holds %.10q of %v",
-		was.Offset, was.Topic, was.Partition, was.Payload, was.Timestamp, d.Payload, d.Timestamp)
+		model.Offset(was.Offset), was.Topic, was.Partition, was.Payload, was.Timestamp, d.Payload, d.Timestamp)
 }
 
 // Acked records an ack that may have succeeded.

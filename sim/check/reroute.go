@@ -86,7 +86,7 @@ func (n *Node) checkAsked(c *call) {
 		case inDoubt && earlier == at, c.Find:
 		case inDoubt && earlier.incarnation == at.incarnation:
 			n.fail(model.Violate("INV-15", "record %d is sent to %v without asking %v, which may have it",
-				origin.Seq, c.At, earlier.Key))
+				model.Record(origin.Seq), c.At, earlier.Key))
 		default:
 			unasked[origin] = at
 			c.firstSent = append(c.firstSent, origin)

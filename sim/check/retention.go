@@ -198,7 +198,7 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 		if v.Oldest < k.durable || v.Oldest > max(k.highest, k.reclaimed) {
 			return model.Violate("INV-29",
 				"the log starts at offset %d, but a completed removal had advanced it to %d, and nothing was removed from %d on",
-				v.Oldest, k.durable, k.highest)
+				model.Offset(v.Oldest), k.durable, k.highest)
 		}
 		k.low = v.Oldest
 		s := written{latest: n.now(), wall: n.wallOffset(), run: n.run}
@@ -237,7 +237,7 @@ func (k *recordAges) write(next int64, s written) {
 func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 	n.checked[retentionCheck]++
 	if newest >= int64(len(p.ages.records)) {
-		return model.Violate("INV-29", "offset %d was removed but never written", newest)
+		return model.Violate("INV-29", "offset %d was removed but never written", model.Offset(newest))
 	}
 	for newest > first && p.isRotten(newest) {
 		newest--
@@ -258,7 +258,7 @@ func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 	if age < leastAge(p.retention()) && !n.Waive(EarlyRemoval, cause.If(age >= need)) {
 		return model.Violate("INV-29",
 			"offset %d was removed at age %v, but the retention is %v (RET-03)",
-			newest, time.Duration(age), time.Duration(p.retention()))
+			model.Offset(newest), time.Duration(age), time.Duration(p.retention()))
 	}
 	return nil
 }
@@ -277,7 +277,7 @@ func (n *Node) checkSettled(p *partition, from, below int64) error {
 	}
 	for o := from; o < below; o++ {
 		if p.model.IsOpen(o) && !p.isDamaged(o) {
-			return model.Violate("RTY-03", "retention removed offset %d, which is open", o)
+			return model.Violate("RTY-03", "retention removed offset %d, which is open", model.Offset(o))
 		}
 	}
 	return nil
@@ -349,7 +349,7 @@ func (n *Node) Kept() {
 		if !n.Waive(LateRemoval, clockStepped.If(age <= limit)) {
 			n.failPart(p, model.Violate("INV-29",
 				"offset %d still exists at age %v, but the retention is %v (RET-05)",
-				oldest, time.Duration(age), time.Duration(p.retention())))
+				model.Offset(oldest), time.Duration(age), time.Duration(p.retention())))
 		}
 	}
 }

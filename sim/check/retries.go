@@ -225,15 +225,15 @@ func (e *message) unchanged(message int, got record.Attributes) error {
 	replaced := a.id != "" && id != a.id
 	switch {
 	case id == "" || replaced:
-		return model.Violate("RTY-04", "message %d has ID %q instead of %q", message, id, a.id)
+		return model.Violate("RTY-04", "message %d has ID %q instead of %q", model.MessageID(message), id, a.id)
 	case len(a.ids) > e.attempts+a.plainCopies:
 		return model.Violate("RTY-04",
-			"message %d was produced %d times, but has had the IDs %v", message, e.attempts, a.ids)
+			"message %d was produced %d times, but has had the IDs %v", model.MessageID(message), e.attempts, a.ids)
 	case !maps.Equal(headers, a.headers):
-		return model.Violate("RTY-04", "message %d has the headers %v instead of %v", message, headers, a.headers)
+		return model.Violate("RTY-04", "message %d has the headers %v instead of %v", model.MessageID(message), headers, a.headers)
 	case !slices.Equal(got.Typed, a.typed):
 		return model.Violate("SQS-20", "message %d has the attributes %.40q instead of %.40q",
-			message, got.Typed, a.typed)
+			model.MessageID(message), got.Typed, a.typed)
 	}
 	return nil
 }
@@ -259,7 +259,7 @@ func (e *message) checkNote(message int, topic string, note *record.DeadLetter) 
 		return nil
 	}
 	return model.Violate("RTY-09",
-		"message %d is in %s with the note %+v, which matches none of its deaths", message, topic, *note)
+		"message %d is in %s with the note %+v, which matches none of its deaths", model.MessageID(message), topic, *note)
 }
 
 // Received checks the deliveries of one response against their leases. visibility is what the
@@ -278,7 +278,7 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	t := n.Messages.terms[d.Handle.Nonce]
 	if t == nil || !t.tracked {
 		if e.tracked.needTracking() && !e.tracked.stripped {
-			return model.Violate("RTY-04", "message %d has attributes, but was delivered from a plain partition", id)
+			return model.Violate("RTY-04", "message %d has attributes, but was delivered from a plain partition", model.MessageID(id))
 		}
 		return nil
 	}
@@ -287,25 +287,25 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	switch {
 	case failures > t.most:
 		return model.Violate("RTY-08",
-			"message %d has delivery count %d after only %d failures", id, d.DeliveryCount, t.most)
+			"message %d has delivery count %d after only %d failures", model.MessageID(id), d.DeliveryCount, t.most)
 	case failures < t.least, failures < t.most && !n.Waive(LowerDeliveryCount, t.undone):
 		return model.Violate("RTY-08",
 			"message %d has delivery count %d, but %d of its %d failures were before the ack window",
-			id, d.DeliveryCount, t.least, t.most)
+			model.MessageID(id), d.DeliveryCount, t.least, t.most)
 	case t.limit > 0 && failures >= t.limit:
 		return model.Violate("RTY-09",
-			"message %d has delivery count %d, but max_deliveries is %d", id, d.DeliveryCount, t.limit)
+			"message %d has delivery count %d, but max_deliveries is %d", model.MessageID(id), d.DeliveryCount, t.limit)
 	case t.limit >= 2 && d.DeliveryCount == t.limit && t.expired && !d.Isolated:
 		return model.Violate("RTY-09",
-			"the last delivery of message %d is not isolated, although a lease has expired", id)
+			"the last delivery of message %d is not isolated, although a lease has expired", model.MessageID(id))
 	case d.Isolated && !t.mayHaveExpired:
-		return model.Violate("RTY-09", "message %d is isolated, although no consumer has let a lease expire", id)
+		return model.Violate("RTY-09", "message %d is isolated, although no consumer has let a lease expire", model.MessageID(id))
 	case d.Isolated && batch > 1:
-		return model.Violate("RTY-09", "the last delivery of message %d shares its batch with %d others", id, batch-1)
+		return model.Violate("RTY-09", "the last delivery of message %d shares its batch with %d others", model.MessageID(id), batch-1)
 	case visibility > 0 && t.length != visibility, visibility == 0 && t.length != t.standard:
 		return model.Violate("INV-05",
 			"message %d was leased for %v, but the consumer asked for %v and the topic has %v",
-			id, t.length, visibility, t.standard)
+			model.MessageID(id), t.length, visibility, t.standard)
 	case d.Isolated:
 		n.Goal("RTY-09 isolated")
 	}
@@ -406,7 +406,7 @@ func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attribute
 	case hopped && (k.hashed || ownDelay):
 		return model.Violate("RTY-03", "%v is a dead letter or was redriven, but has a hash or a delay", k)
 	case hopped && e.hopsTo(topic) == 0, !hopped && !child && topic != e.topic:
-		return model.Violate("RTY-09", "%v is message %d of %s, which nothing has passed on to it", k, k.Message, e.topic)
+		return model.Violate("RTY-09", "%v is message %d of %s, which nothing has passed on to it", k, model.MessageID(k.Message), e.topic)
 	case hopped:
 		return e.checkNote(k.Message, topic, a.DeadLetter)
 	case sent.stripped:

@@ -91,7 +91,7 @@ func (n *Node) Unsynced(u sim.Unsynced) {
 		then = "renames a file to " + u.Before
 	}
 	n.fail(model.Violate("INV-38", "task %q %s, but has not synced its %v of %s",
-		u.Task, then, u.Op, u.Path))
+		u.Task, then, u.Op, model.File(u.Path)))
 }
 
 // endsLike reports whether the last elements of a path match one of the patterns.

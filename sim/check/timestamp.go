@@ -27,7 +27,7 @@ func (n *Node) CheckTimestamp(id int, d *engine.Delivery) error {
 	if !n.Waive(WrongTimestamp, clockStepped.If(explained)) {
 		return model.Violate("INV-01",
 			"%s: message %d of %s was first sent at %v but has timestamp %v",
-			n.name, id, d.Topic, time.Duration(first), time.Duration(at))
+			model.Node(n.name), model.MessageID(id), d.Topic, time.Duration(first), time.Duration(at))
 	}
 	return nil
 }

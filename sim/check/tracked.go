@@ -276,7 +276,7 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	if !t.delivered { // the consume gives its lease the length that it asked for
 		t.length = length + v.Withheld
 		if v.Withheld != 0 && (v.Withheld < 0 || length < private.DeliveryTimeout) {
-			return model.Violate("RTY-16", "offset %d is offered for only %v", v.Lease.Offset, length)
+			return model.Violate("RTY-16", "offset %d is offered for only %v", model.Offset(v.Lease.Offset), length)
 		}
 		t.began = v.At
 		if op := p.reserveOpOf(v.Lease); op != nil {
@@ -312,12 +312,12 @@ func (t *terms) checkRestart(v event.LeaseExtended) error {
 	switch {
 	case t.length > private.DeliveryTimeout && !t.confirmed && (t.received != 0 || t.kept):
 	case t.received == 0:
-		return model.Violate("INV-05", "the lease of offset %d was restarted before its response was sent", v.Lease.Offset)
+		return model.Violate("INV-05", "the lease of offset %d was restarted before its response was sent", model.Offset(v.Lease.Offset))
 	case t.confirmed:
-		return model.Violate("INV-05", "the lease of offset %d was restarted after it was confirmed", v.Lease.Offset)
+		return model.Violate("INV-05", "the lease of offset %d was restarted after it was confirmed", model.Offset(v.Lease.Offset))
 	case lost < max(t.length/3, time.Second):
 		return model.Violate("INV-05",
-			"the lease of offset %d was restarted after only %v of %v", v.Lease.Offset, lost, t.length)
+			"the lease of offset %d was restarted after only %v of %v", model.Offset(v.Lease.Offset), lost, t.length)
 	}
 	return nil
 }
@@ -369,9 +369,9 @@ func (n *Node) crashReported(p *partition, v event.LeaseEnded) (forgiven bool) {
 	switch must, may := p.model.ForgivesCrash(v.Offset); {
 	case must && !forgiven:
 		n.failPart(p, model.Violate("RTY-09",
-			"a crash has used up the last delivery of offset %d, which was not isolated", v.Offset))
+			"a crash has used up the last delivery of offset %d, which was not isolated", model.Offset(v.Offset)))
 	case forgiven && !may:
-		n.failPart(p, model.Violate("RTY-09", "a crash of offset %d is no failure", v.Offset))
+		n.failPart(p, model.Violate("RTY-09", "a crash of offset %d is no failure", model.Offset(v.Offset)))
 	case forgiven:
 		n.Goal("RTY-09 forgiven")
 	}
@@ -432,7 +432,7 @@ func (n *Node) checkStalled(p *partition, offset int64) {
 	}
 	if !n.Waive(UncountedFailure, cause) {
 		n.failPart(p, model.Violate("RTY-08",
-			"the expiry of offset %d is no failure, although its owner was running", offset))
+			"the expiry of offset %d is no failure, although its owner was running", model.Offset(offset)))
 	}
 }
 
@@ -460,7 +460,7 @@ func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.I
 	if !n.Waive(UncountedFailure, cause) {
 		n.failPart(p, model.Violate("RTY-08",
 			"a consumer held offset %d for %v, but the expiry of its lease is no failure",
-			offset, expiry.Sub(t.received)))
+			model.Offset(offset), expiry.Sub(t.received)))
 	}
 }
 
@@ -504,10 +504,10 @@ func (n *Node) beginForward(p *partition, v event.Forwarding) {
 		switch {
 		case len(h.reasons) == 0:
 			n.failPart(p, model.Violate("RTY-09",
-				"offset %d is dead-lettered after %d failures, without a cause", o, h.most))
+				"offset %d is dead-lettered after %d failures, without a cause", model.Offset(o), h.most))
 		case p.model.IsSettledForGood(o), again && !n.Waive(SecondDeadLetter, before.again):
 			n.failPart(p, model.Violate("RTY-09",
-				"offset %d is dead-lettered, although it was acked or dead-lettered before", o))
+				"offset %d is dead-lettered, although it was acked or dead-lettered before", model.Offset(o)))
 		case again:
 			n.Goal("RTY-09 twice")
 		}
@@ -562,7 +562,7 @@ func (n *Node) deadLettered(p *partition, e ledger.Entry) {
 	n.checked[deadLetterCheck]++
 	f := n.forwarding[n.World.Current().ID()]
 	if f == nil || f.p != p || !slices.Contains(f.offsets[:f.accepted], e.Offset) {
-		n.failPart(p, model.Violate("RTY-03", "offset %d was settled, but its dead letter is not durable", e.Offset))
+		n.failPart(p, model.Violate("RTY-03", "offset %d was settled, but its dead letter is not durable", model.Offset(e.Offset)))
 	}
 	n.Goal("RTY-09 " + e.Dying.String())
 	p.model.Discard(e.Offset)
@@ -584,7 +584,7 @@ func (n *Node) checkOnTime(p *partition, waits bool) {
 	case n.now()-p.stuckAt > int64(onTime) && !n.waiveLateness(p):
 		n.failPart(p, model.Violate("RTY-05",
 			"at quiescence, offset %d has been due for more than %v while a consumer waits",
-			offset, time.Duration(n.now()-p.stuckAt)))
+			model.Offset(offset), time.Duration(n.now()-p.stuckAt)))
 	}
 }
 
@@ -618,7 +618,7 @@ func (n *Node) emptyTracked(p *partition, asked int64) error {
 	}
 	return model.Violate("RTY-07",
 		"%s %s/%d: a consume found nothing, although offset %d had been due for %v",
-		n.name, p.key.Topic, p.key.Partition, offset, late)
+		model.Node(n.name), p.key.Topic, p.key.Partition, model.Offset(offset), late)
 }
 
 // spillHeldFor returns for how long between two true times a spill of p's ledger may have waited

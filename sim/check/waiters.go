@@ -153,14 +153,14 @@ func (n *Node) delivered(p *partition, v event.Delivered) {
 	case p.foreign[int64(v.Nonce)]:
 		n.failPart(p, model.Violate("INV-01",
 			"offset %d was delivered under nonce %d by a consume that read an old incarnation's log (LOG-20)",
-			v.Offset, v.Nonce))
+			model.Offset(v.Offset), v.Nonce))
 	case !reserved || nonce != int64(v.Nonce):
 		n.failPart(p, model.Violate("INV-18",
 			"offset %d was delivered under nonce %d, which is not an undelivered lease",
-			v.Offset, v.Nonce))
+			model.Offset(v.Offset), v.Nonce))
 	case !live || lease.Nonce != int64(v.Nonce) || int64(v.At) >= lease.Expiry:
 		n.failPart(p, model.Violate("INV-18",
-			"offset %d was delivered under nonce %d, whose lease has ended", v.Offset, v.Nonce))
+			"offset %d was delivered under nonce %d, whose lease has ended", model.Offset(v.Offset), v.Nonce))
 	}
 	delete(p.undelivered, v.Offset)
 }
@@ -199,7 +199,7 @@ func (n *Node) Quiet(monotonic env.Instant) {
 			if ok && !p.model.Tracked() && n.delivers(p) && s.waitsFor(p.key.Partition) {
 				n.failPart(p, model.Violate("INV-17",
 					"at quiescence, offset %d is available but %d waiters are parked (%d of them pinned)",
-					offset, shared+pinned, pinned))
+					model.Offset(offset), shared+pinned, pinned))
 			}
 			n.withheldWhileParked(p)
 		}
@@ -257,7 +257,7 @@ func (n *Node) orphans(p *partition, now int64) {
 		if l, live := p.model.Lease(o); live && l.Nonce == nonce && now < l.Expiry {
 			n.failPart(p, model.Violate("INV-18",
 				"at quiescence, offset %d is leased for another %v but was not given to any request",
-				o, time.Duration(l.Expiry-now)))
+				model.Offset(o), time.Duration(l.Expiry-now)))
 			return
 		}
 		delete(p.undelivered, o)
@@ -301,7 +301,7 @@ func (n *Node) ConsumeReturned(monotonic env.Instant) {
 		}
 		n.failPart(t.p, model.Violate("INV-18",
 			"a consume returned without delivering or releasing offset %d, which stays leased for another %v",
-			t.offset, time.Duration(lease.Expiry-int64(monotonic))))
+			model.Offset(t.offset), time.Duration(lease.Expiry-int64(monotonic))))
 	}
 	delete(n.taken, task)
 }

@@ -70,7 +70,7 @@ func (s *walShadow) accepted(seq uint64) error {
 	s.acceptedEnd = max(s.acceptedEnd, seq+1)
 	if seq >= s.durable { // WAL-01, WAL-02
 		return model.Violate("INV-03",
-			"record %d got a 202, but the WAL is only synced below %d", seq, s.durable)
+			"record %d got a 202, but the WAL is only synced below %d", model.Record(seq), s.durable)
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func (s *walShadow) see(v wal.Event, now int64) error {
 		}
 		if v.Seq > s.prefix { // WAL-15, WAL-19
 			return model.Violate("INV-03",
-				"checkpoint %d passes record %d, whose commit is not confirmed", v.Seq, s.prefix)
+				"checkpoint %d passes record %d, whose commit is not confirmed", v.Seq, model.Record(s.prefix))
 		}
 		s.stored = v.Seq
 		s.storedAt = now
@@ -132,7 +132,7 @@ func (s *walShadow) see(v wal.Event, now int64) error {
 		// WAL-06, WAL-07: every removed record must be in its partition
 		if v.Err == nil && v.Next > s.synced {
 			return model.Violate("INV-03",
-				"records up to %d were removed, but the durable checkpoint is %d", v.Next, s.synced)
+				"records up to %d were removed, but the durable checkpoint is %d", model.Record(v.Next), s.synced)
 		}
 	}
 	return nil
@@ -142,14 +142,14 @@ func (s *walShadow) recovered(v wal.Recovered) error {
 	switch {
 	case v.Next < s.acceptedEnd:
 		return model.Violate("INV-02",
-			"the recovered WAL ends at %d, but record %d got a 202", v.Next, s.acceptedEnd-1)
+			"the recovered WAL ends at %d, but record %d got a 202", v.Next, model.Record(s.acceptedEnd-1))
 	case v.Next < s.durable: // synced, or counted when the log was opened
 		return model.Violate("INV-03",
 			"the recovered WAL ends at %d, but was durable up to %d", v.Next, s.durable)
 	case v.Checkpoint > s.prefix:
 		return model.Violate("INV-03",
 			"recovered checkpoint %d passes record %d, whose commit is not confirmed",
-			v.Checkpoint, s.prefix)
+			v.Checkpoint, model.Record(s.prefix))
 	case v.Checkpoint < s.stored: // WAL-17, WAL-18
 		return model.Violate("INV-03",
 			"the recovered checkpoint is %d, but had been %d", v.Checkpoint, s.stored)

@@ -103,7 +103,7 @@ func (p *Partition) Overdue(now, slack int64) (int64, bool) {
 func (p *Partition) Reserve(offset int64, l Lease, now, low, hw int64, maxInFlight, maxAhead int) (Ending, error) {
 	if p.open && (offset < low || offset >= hw || hw > p.HW) {
 		return 0, Violate("INV-04", "offset %d leased, retained is [%d, %d), confirmed is %d",
-			offset, low, hw, p.HW)
+			Offset(offset), low, hw, p.HW)
 	}
 	return p.ReserveUnseen(offset, l, now, maxInFlight, maxAhead)
 }
@@ -112,21 +112,21 @@ func (p *Partition) Reserve(offset int64, l Lease, now, low, hw int64, maxInFlig
 // chosen from this partition's log.
 func (p *Partition) ReserveUnseen(offset int64, l Lease, now int64, maxInFlight, maxAhead int) (Ending, error) {
 	if !p.open {
-		return 0, Violate("INV-05", "offset %d leased without a lease table", offset)
+		return 0, Violate("INV-05", "offset %d leased without a lease table", Offset(offset))
 	}
 	if p.IsSettled(offset) {
-		return 0, Violate("INV-07", "offset %d leased after it was settled (frontier %d)", offset, p.committed)
+		return 0, Violate("INV-07", "offset %d leased after it was settled (frontier %d)", Offset(offset), p.committed)
 	}
 	if held, ok := p.leases[offset]; ok {
 		return 0, Violate("INV-05", "offset %d leased under nonce %d while nonce %d holds it for another %v",
-			offset, l.Nonce, held.Nonce, time.Duration(held.Expiry-now))
+			Offset(offset), l.Nonce, held.Nonce, time.Duration(held.Expiry-now))
 	}
 	if p.nonces[l.Nonce] {
-		return 0, Violate("INV-05", "nonce %d of offset %d was used before on this partition", l.Nonce, offset)
+		return 0, Violate("INV-05", "nonce %d of offset %d was used before on this partition", l.Nonce, Offset(offset))
 	}
 	if l.Expiry != now+int64(p.Visibility) {
 		return 0, Violate("INV-05", "lease of offset %d lasts %v, expected %v",
-			offset, time.Duration(l.Expiry-now), p.Visibility)
+			Offset(offset), time.Duration(l.Expiry-now), p.Visibility)
 	}
 	if err := p.capped(offset, maxInFlight, maxAhead); err != nil {
 		return 0, err
@@ -140,7 +140,7 @@ func (p *Partition) ReserveUnseen(offset int64, l Lease, now int64, maxInFlight,
 	e.leased = true
 	if why == Live || why == Acked { // DEL-02, DEL-03
 		return why, Violate("INV-15", "offset %d leased again without a cause, its last lease was %s",
-			offset, why)
+			Offset(offset), why)
 	}
 	return why, nil
 }
@@ -148,7 +148,7 @@ func (p *Partition) ReserveUnseen(offset int64, l Lease, now int64, maxInFlight,
 // Resume records a lease that a new lease table has taken over (RTY-17).
 func (p *Partition) Resume(offset int64, l Lease) error {
 	if p.IsSettled(offset) || p.IsSettledForGood(offset) {
-		return Violate("RTY-17", "the lease of offset %d was resumed after it was settled", offset)
+		return Violate("RTY-17", "the lease of offset %d was resumed after it was settled", Offset(offset))
 	}
 	p.nonces[l.Nonce] = true
 	p.leases[offset] = l
@@ -162,18 +162,18 @@ func (p *Partition) Resume(offset int64, l Lease) error {
 // settled (INV-16).
 func (p *Partition) capped(offset int64, maxInFlight, maxAhead int) error {
 	if len(p.leases) >= maxInFlight {
-		return Violate("INV-16", "offset %d leased beyond the cap of %d leases", offset, maxInFlight)
+		return Violate("INV-16", "offset %d leased beyond the cap of %d leases", Offset(offset), maxInFlight)
 	}
 	if p.tracked {
 		return nil
 	}
 	hole := p.lowest()
 	if offset != hole { // ORD-08, CON-17
-		return Violate("INV-16", "offset %d leased, the lowest unresolved one is %d", offset, hole)
+		return Violate("INV-16", "offset %d leased, the lowest unresolved one is %d", Offset(offset), hole)
 	}
 	if p.settled >= maxAhead && offset != p.committed+1 {
 		return Violate("INV-16", "offset %d leased beyond the acked-ahead cap of %d, the hole is %d",
-			offset, maxAhead, p.committed+1)
+			Offset(offset), maxAhead, Offset(p.committed+1))
 	}
 	return nil
 }
@@ -203,7 +203,7 @@ func (p *Partition) Ack(offset, nonce, committed, now int64) error {
 	p.settle(offset)
 	if p.committed != committed { // INV-07: the frontier covers exactly the contiguous settled run
 		return Violate("INV-07", "after the ack of %d the frontier is %d, expected %d",
-			offset, committed, p.committed)
+			Offset(offset), committed, p.committed)
 	}
 	return nil
 }
@@ -228,13 +228,13 @@ func (p *Partition) holds(op string, offset, nonce, now int64) error {
 	switch {
 	case !ok:
 		return Violate("INV-06", "%s of offset %d was accepted, but the offset is not leased (%s)",
-			op, offset, p.of(offset).last)
+			op, Offset(offset), p.of(offset).last)
 	case l.Nonce != nonce:
 		return Violate("INV-06", "%s of offset %d with nonce %d was accepted, the lease has nonce %d",
-			op, offset, nonce, l.Nonce)
+			op, Offset(offset), nonce, l.Nonce)
 	case now >= l.Expiry:
 		return Violate("INV-06", "%s of offset %d was accepted %v after its lease expired",
-			op, offset, time.Duration(now-l.Expiry))
+			op, Offset(offset), time.Duration(now-l.Expiry))
 	}
 	return nil
 }
@@ -251,7 +251,7 @@ func (p *Partition) ExtendFor(offset, nonce, expiry, now int64, d time.Duration)
 	}
 	if expiry != now+int64(d) {
 		return Violate("INV-06", "extend of offset %d renewed the lease for %v, expected %v",
-			offset, time.Duration(expiry-now), d)
+			Offset(offset), time.Duration(expiry-now), d)
 	}
 	p.leases[offset] = Lease{Nonce: nonce, Expiry: expiry}
 	return nil
@@ -264,7 +264,7 @@ func (p *Partition) End(offset, nonce, now int64, how Ending) error {
 			return err
 		}
 	} else if l, ok := p.leases[offset]; !ok || l.Nonce != nonce {
-		return Violate("INV-18", "offset %d given back under nonce %d, which does not hold it", offset, nonce)
+		return Violate("INV-18", "offset %d given back under nonce %d, which does not hold it", Offset(offset), nonce)
 	}
 	p.free(offset, how)
 	return nil
@@ -290,7 +290,7 @@ func (p *Partition) Expire(count int, now int64) error {
 func (p *Partition) Refuse(offset, nonce, now int64) error {
 	if l, ok := p.leases[offset]; ok && l.Nonce == nonce && now < l.Expiry {
 		return Violate("INV-06", "a handle of offset %d was refused %v before its lease expired",
-			offset, time.Duration(l.Expiry-now))
+			Offset(offset), time.Duration(l.Expiry-now))
 	}
 	return nil
 }
@@ -300,7 +300,7 @@ func (p *Partition) Skip(offset, committed int64) error {
 	_, leased := p.leases[offset]
 	dying := !leased && p.tracked && p.Message(offset).mayDie() // read for its dead letter
 	if !leased && !dying {
-		return Violate("INV-05", "offset %d was skipped without a reservation", offset)
+		return Violate("INV-05", "offset %d was skipped without a reservation", Offset(offset))
 	}
 	e := p.at(offset)
 	e.skipped = true
@@ -314,7 +314,7 @@ func (p *Partition) Skip(offset, committed int64) error {
 	p.advance()
 	if p.committed != committed {
 		return Violate("INV-07", "after offset %d was skipped the frontier is %d, expected %d",
-			offset, committed, p.committed)
+			Offset(offset), committed, p.committed)
 	}
 	return nil
 }

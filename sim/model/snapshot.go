@@ -60,12 +60,12 @@ func (p *Partition) onlySettled(s *Snapshot) error {
 	for o := int64(0); o <= s.Committed; o++ {
 		if e := p.of(o); !e.acked && !e.skipped {
 			return Violate("INV-11", "recovered frontier %d covers offset %d, which no client acked",
-				s.Committed, o)
+				s.Committed, Offset(o))
 		}
 	}
 	for _, o := range s.Ahead {
 		if e := p.of(o); !e.acked && !e.skipped {
-			return Violate("INV-11", "recovered acked-ahead offset %d, which no client acked", o)
+			return Violate("INV-11", "recovered acked-ahead offset %d, which no client acked", Offset(o))
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func (p *Partition) keepsSnapshot(s *Snapshot) error {
 	}
 	if o, lost := p.Missing(floor, s); lost {
 		return Violate(invariant, "offset %d was settled in the persisted state (frontier %d), but the recovered frontier is %d",
-			o, floor.Committed, s.Committed)
+			Offset(o), floor.Committed, s.Committed)
 	}
 	return nil
 }

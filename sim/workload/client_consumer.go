@@ -302,13 +302,13 @@ func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
 		n.notFound(c.spec.Name, asked)
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):
 		r.fail("INV-29", "%s: a consume from %s returned 410 although it carries no handle: %v",
-			n.name, c.spec.Name, err)
+			n, c.spec.Name, err)
 	case n.check.Waive(check.FailedConsume, check.DiskFault.If(r.plan.ReadErrors > 0)):
 	case n.endedEarly(err), r.cluster.explains(n, c.spec.Name, partition, err, asked):
 	case diskMayFail && (ioError(err) || errors.Is(err, engine.ErrNotPlaced) && n.mayBeUnplaced()):
 		n.check.Waive(check.FailedConsume, check.DiskFault)
 	default:
-		r.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", n.name, c.spec.Name, err)
+		r.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", n, c.spec.Name, err)
 	}
 }
 
@@ -388,7 +388,7 @@ type cancelledConsume struct {
 func (n *node) checkCancelled() {
 	for _, l := range n.cancelled {
 		if !l.returned && l.proc == n.proc {
-			n.run.fail("INF-37", "%s: at quiescence, a cancelled consume is still waiting", n.name)
+			n.run.fail("INF-37", "%s: at quiescence, a cancelled consume is still waiting", n)
 		}
 	}
 	n.cancelled = n.cancelled[:0]
@@ -406,7 +406,7 @@ func (n *node) leaks() {
 	})
 	if got == responded && members > partitions {
 		n.run.fail("PUMP-13", "%s: %d partitions have in-memory state, but only %d exist",
-			n.name, members, partitions)
+			n, members, partitions)
 	}
 }
 

@@ -36,12 +36,12 @@ func (n *node) readStats(eng *engine.Internals, t metastore.Topic) {
 	switch {
 	case err == nil && r.plan.Churn == 0 && len(stats) != int(t.Partitions):
 		r.fail("AVL-01", "%s: topic %s has %d partitions, but statistics for %d",
-			n.name, t.Name, t.Partitions, len(stats))
+			n, t.Name, t.Partitions, len(stats))
 	case err == nil, errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrTopicNotFound):
 	case errors.Is(err, engine.ErrNotPlaced) && n.mayBeUnplaced():
 		n.check.Waive(check.FailedRequest, check.DiskFault)
 	case !n.check.Waive(check.FailedRequest, n.diskTrouble()):
-		r.fail("OBS-10", "%s: the statistics of %s failed on a healthy disk: %v", n.name, t.Name, err)
+		r.fail("OBS-10", "%s: the statistics of %s failed on a healthy disk: %v", n, t.Name, err)
 	}
 }
 

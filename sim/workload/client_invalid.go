@@ -51,7 +51,7 @@ func (n *node) misuse(eng *engine.Internals, spec engine.TopicSpec) {
 			n.check.Waive(check.FailedRequest, check.DiskFault)
 		default:
 			r.fail("INV-35", "%s: %s for topic %s returned %v, expected %q",
-				n.name, m.what, spec.Name, err, m.want)
+				n, m.what, spec.Name, err, m.want)
 			return
 		}
 	}
@@ -82,7 +82,7 @@ func (n *node) useClosed(eng *engine.Internals) {
 		eng.Close(),
 	} {
 		if !errors.Is(err, engine.ErrClosed) {
-			n.run.fail("INV-35", "%s: call %d after Close returned %v", n.name, i, err)
+			n.run.fail("INV-35", "%s: call %d after Close returned %v", n, i, err)
 		}
 	}
 }

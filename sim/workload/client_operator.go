@@ -241,7 +241,7 @@ func (o *operator) alter(name string, patch engine.TopicPatch) bool {
 	}
 	if err != nil && !shrinks && !errors.Is(err, engine.ErrTopicNotFound) &&
 		!errors.Is(err, engine.ErrClosed) {
-		n.run.fail("AVL-01", "%s: alter topic %s: %v", n.name, name, err)
+		n.run.fail("AVL-01", "%s: alter topic %s: %v", n, name, err)
 	}
 	return err == nil || shrinks
 }
@@ -328,7 +328,7 @@ func (n *node) topicOp(
 	case errors.Is(err, engine.ErrTopicExists), errors.Is(err, engine.ErrTopicNotFound):
 		out.Result = model.TopicRefused
 	case err != nil:
-		r.fail("AVL-01", "%s: %s %s: %v", n.name, topicCalls[op], name, err)
+		r.fail("AVL-01", "%s: %s %s: %v", n, topicCalls[op], name, err)
 	}
 	r.usage.note(topicMethods[op], nil, err)
 	n.check.Changed(name, true)

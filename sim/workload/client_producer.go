@@ -130,7 +130,7 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			attempt++
 			r.e.Sleep(r.randomWait(50 * time.Millisecond))
 		case errors.Is(err, engine.ErrTopicNotFound):
-			r.fail("INV-02", "%s: topic %s is gone: %v", n.name, topic, err)
+			r.fail("INV-02", "%s: topic %s is gone: %v", n, topic, err)
 			return
 		case errors.Is(err, engine.ErrProduceFailed) && checker.LatchedIn(boot):
 			// The outcome is unknown (WAL-09, WAL-11).
@@ -147,7 +147,7 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			attempt++
 			r.e.Sleep(r.randomWait(200 * time.Millisecond))
 		default:
-			r.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n.name, err)
+			r.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n, err)
 			return
 		}
 	}

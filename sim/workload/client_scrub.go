@@ -33,7 +33,7 @@ func (r *run) awaitScrubs() {
 		for n.engine != nil && n.engine.Scrubber().Status().Running != nil {
 			waited := r.e.Now().Sub(start)
 			if waited > limit {
-				r.fail("REP-09", "%s has not finished its scrub within %v", n.name, limit)
+				r.fail("REP-09", "%s has not finished its scrub within %v", n, limit)
 				return
 			}
 			r.e.Sleep(250*time.Millisecond + waited/4)

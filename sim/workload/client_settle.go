@@ -213,10 +213,10 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		n.check.Waive(check.FailedSettle, check.DiskFault)
 		return // the partition could not be opened, and nothing has changed
 	case err != nil:
-		r.fail("API-04", "%s: settle returned %v", n.name, err)
+		r.fail("API-04", "%s: settle returned %v", n, err)
 		return
 	case h.handle != h.delivery.Handle:
-		r.fail("INV-06", "%s accepted a forged handle for message %d", n.name, h.message)
+		r.fail("INV-06", "%s accepted a forged handle for message %d", n, model.MessageID(h.message))
 	}
 	n.check.Client(c.id, c.spec.Name, h.handle, op, call, ret, out)
 	if op == model.OpAck && out != model.Gone && !h.passedOn {

@@ -87,19 +87,19 @@ func receiveTopics(consumers []*consumer, wait time.Duration) bool {
 func (q *consumeCall) checkShares() {
 	r := q.node.run
 	if len(q.deliveries) > q.room() {
-		r.fail("CON-50", "%s: a consume with room for %d messages got %d", q.node.name, q.room(), len(q.deliveries))
+		r.fail("CON-50", "%s: a consume with room for %d messages got %d", q.node, q.room(), len(q.deliveries))
 	}
 	got := map[string]int{}
 	for _, d := range q.deliveries {
 		got[d.Topic]++
 		if d.Isolated && len(q.deliveries) > 1 {
-			r.fail("RTY-09", "%s: an isolated delivery shares its batch", q.node.name)
+			r.fail("RTY-09", "%s: an isolated delivery shares its batch", q.node)
 		}
 	}
 	for _, s := range q.sources {
 		if s.Max > 0 && got[s.Topic] > s.Max {
 			r.fail("CON-50", "%s: %s has delivered %d messages, above its max of %d",
-				q.node.name, s.Topic, got[s.Topic], s.Max)
+				q.node, s.Topic, got[s.Topic], s.Max)
 		}
 	}
 	if len(got) > 1 {

@@ -370,7 +370,7 @@ func (f *clusterRun) drainLoop(topic int) {
 func (f *clusterRun) restartInTurn() {
 	for _, n := range f.present() {
 		if !n.stopGracefully() || n.lingers() {
-			f.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
+			f.fail("INV-10", "%s did not stop gracefully within a minute", n)
 		}
 		f.awaitReady()
 	}

@@ -99,7 +99,7 @@ func (y *fanoutOperator) request(
 	noAttachPoint := got == responded && errors.Is(err, fanout.ErrNoAttachPoint)
 	cause := cmp.Or(y.check.CauseOrLag(asked), y.check.SpillCause(y.parent, asked))
 	if noAttachPoint && !y.check.Waive(check.FailedAttach, cause) {
-		y.fail("INV-33", "%s: an attach failed although there was no fault: %v", n.name, err)
+		y.fail("INV-33", "%s: an attach failed although there was no fault: %v", n, err)
 	}
 	return got == responded && err == nil
 }

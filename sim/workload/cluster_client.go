@@ -122,7 +122,7 @@ func (n *node) confirms() (check func(error)) {
 		applied := member.Engine.AppliedVersion()
 		if errors.Is(err, engine.ErrTopicNotFound) && applied < committed {
 			f.fail("AVL-01", "%s: %v at version %d, but version %d was committed before the request",
-				n.name, err, applied, committed)
+				n, err, applied, committed)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	leaving := me.Draining || me.Removed
 	failed := slow || errors.Is(err, engine.ErrUnavailable)
 	if knew() && !n.stalled(check.FailedProduce, err) && !leaving && failed {
-		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
+		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n, took, err)
 	}
 	return err
 }
@@ -205,7 +205,7 @@ func (f *clusterRun) consumed(q *consumeCall, knew bool) {
 	f.check.Returned(q.node.check, q.deliveries)
 	failed := knew && !q.req.Partition.Pinned() && isAway(q.err)
 	if failed && !q.node.stalled(check.FailedConsume, q.err) {
-		f.fail("INV-31", "%s: a topic-wide consume from %s failed: %v", q.node.name, q.req.Topic, q.err)
+		f.fail("INV-31", "%s: a topic-wide consume from %s failed: %v", q.node, q.req.Topic, q.err)
 	}
 }
 
@@ -234,7 +234,7 @@ func (n *node) inBudget(topic string) (end func()) {
 			check.BadLink.If(slowTransfer),
 			check.TopicChurn.If(r.plan.Churn > 0))
 		if !n.check.Waive(check.SlowAck, cmp.Or(cause, n.check.Interruption(start))) {
-			r.fail("INV-27", "%s: an ack took %v", n.name, took)
+			r.fail("INV-27", "%s: an ack took %v", n, took)
 		}
 	}
 }
@@ -267,7 +267,7 @@ func (f *clusterRun) explains(
 	}
 	if !f.check.Waive(check.FailedRequest, cause) {
 		f.fail("INV-31", "%s: a request failed although there was no fault on its path: %v",
-			n.name, err)
+			n, err)
 	}
 	return true
 }

@@ -43,7 +43,7 @@ func (f *clusterRun) pollStats(at *node) {
 	valid := len(before) > 0 && only >= engine.AnyPartition && int(only) < len(before)
 	if faultFree && valid != (err == nil) {
 		f.fail("OBS-11", "%s: statistics of partition %d of %s, which has %d: error %v",
-			at.name, only, name, len(before), err)
+			at, only, name, len(before), err)
 	}
 	if err != nil {
 		return
@@ -55,7 +55,7 @@ func (f *clusterRun) pollStats(at *node) {
 	}
 	if len(stats.Partitions) != count {
 		f.fail("OBS-11", "%s: statistics of %d partitions of %s instead of %d",
-			at.name, len(stats.Partitions), name, count)
+			at, len(stats.Partitions), name, count)
 		return
 	}
 	after := f.check.Ends(name)
@@ -69,7 +69,7 @@ func (f *clusterRun) pollStats(at *node) {
 		}
 		if !ok {
 			f.fail("OBS-11", "%s: the partitions of %s went from %v to %v records, but entry %d is %+v",
-				at.name, name, before, after, i, p)
+				at, name, before, after, i, p)
 		}
 	}
 }
@@ -95,15 +95,15 @@ func (f *clusterRun) pollMembers(at *node) {
 		for _, v := range member.AskMembers(all) {
 			wasAsked := v.Status != nil || v.StatusErr != nil
 			if wasAsked != (all || v.Leader || v.Draining) {
-				f.fail("OBS-11", "%s: asking all members is %t, but it has %+v", at.name, all, v)
+				f.fail("OBS-11", "%s: asking all members is %t, but it has %+v", at, all, v)
 			}
 			if why := f.misreported(v, member.Blocked(v), asked); why != "" {
-				f.fail("OBS-11", "%s: %s: %+v with status %+v", at.name, why, v, v.Status)
+				f.fail("OBS-11", "%s: %s: %+v with status %+v", at, why, v, v.Status)
 			}
 		}
 		for _, s := range member.Joining() {
 			if m, _ := member.State().Member(s.Node); m.Volume == s.Volume {
-				f.fail("OBS-11", "%s: %s is listed as joining, but is %+v", at.name, s.Node, m)
+				f.fail("OBS-11", "%s: %s is listed as joining, but is %+v", at, s.Node, m)
 			}
 		}
 	})

@@ -233,7 +233,7 @@ func (f *clusterRun) cancelDecommission(n *node) {
 		err := at.member.CancelDecommission(n.name)
 		m, _ := f.quorum.State().Member(n.name)
 		if err == nil && was.Draining && m.Draining && n.leaveRequests == 1 {
-			f.fail("AVL-18", "%s is still leaving after its decommission was cancelled", n.name)
+			f.fail("AVL-18", "%s is still leaving after its decommission was cancelled", n)
 		}
 		return err
 	})
@@ -593,7 +593,7 @@ func (f *clusterRun) damagedCopy() {
 	a := f.quorum.State().Placement(topic).Of(0)
 	moved := a.Owner == to.name && a.Copied
 	if faultFree && copies == 1 && left == 0 && f.plan.Cluster.MoveRate == 0 && !moved {
-		f.fail("MOV-01", "%s/0 did not move to %s after one damaged copy: %+v", topic, to.name, a)
+		f.fail("MOV-01", "%s/0 did not move to %s after one damaged copy: %+v", topic, to, a)
 	}
 }
 

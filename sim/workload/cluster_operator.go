@@ -156,6 +156,6 @@ func (f *clusterRun) changeFailed(n *node, err error, asked env.Instant) {
 	closed := errors.Is(err, engine.ErrClosed) || errors.Is(err, metastore.ErrClosed)
 	expected := noQuorum || closed || f.isPeerIOError(err)
 	if !expected || !f.check.Waive(check.FailedChange, f.check.Cause(asked)) {
-		f.fail("AVL-01", "%s: a topic change failed, and no fault explains it: %v", n.name, err)
+		f.fail("AVL-01", "%s: a topic change failed, and no fault explains it: %v", n, err)
 	}
 }

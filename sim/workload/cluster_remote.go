@@ -15,6 +15,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/sim/check"
+	"narad/sim/model"
 )
 
 // A remote child copies a topic to another Narad cluster over HTTP. This file models that other
@@ -334,7 +335,7 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 func (c *remoteCluster) checkNotShipped(id int) {
 	parent, _ := c.quorum.State().Topic(c.parent)
 	if id != c.rejected && c.check.AcceptedBefore(id, parent, c.shippedAt) {
-		c.fail("FAN-16", "the remote child was said to lack nothing, but it lacked message %d", id)
+		c.fail("FAN-16", "the remote child was said to lack nothing, but it lacked message %d", model.MessageID(id))
 	}
 }
 

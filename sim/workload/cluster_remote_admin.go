@@ -93,7 +93,7 @@ func (c *remoteCluster) tune() {
 	c.ask("update remote", func(n *node) {
 		_ = n.member.Remotes.Update(remoteName, remote.Edit{Limits: c.drawLimits()}, "")
 		if n.member.Remotes.Update(remoteName, remote.Edit{URL: new("https://thief")}, "") == nil {
-			c.fail("FAN-16", "%s redirected a stored password to another host", n.name)
+			c.fail("FAN-16", "%s redirected a stored password to another host", n)
 		}
 		if c.replicas == nil {
 			c.misuse(n)
@@ -128,7 +128,7 @@ func (c *remoteCluster) misuse(n *node) {
 		}
 	}
 	if err == nil {
-		c.fail("FAN-16", "%s carried out an invalid request or a dry run", n.name)
+		c.fail("FAN-16", "%s carried out an invalid request or a dry run", n)
 	}
 }
 
@@ -228,7 +228,7 @@ func (c *remoteCluster) repair() {
 		for _, s := range remotes.Stalled() {
 			c.checkState(n, remote.Class(s.State))
 			if state := remote.Class(s.State); state == remote.Running || state == remote.Paused && s.Stuck {
-				c.fail("FAN-16", "%s lists %+v as stalled", n.name, s)
+				c.fail("FAN-16", "%s lists %+v as stalled", n, s)
 			}
 		}
 
@@ -245,7 +245,7 @@ func (c *remoteCluster) repair() {
 			healthy := status.BlockedAt.Skip
 			healthy.Offset += 1 << 20
 			if err := remotes.Skip(tie, healthy); !errors.Is(err, remote.ErrNotBlocked) {
-				c.fail("FAN-16", "%s: skipping %+v, which blocks nothing: error %v", n.name, healthy, err)
+				c.fail("FAN-16", "%s: skipping %+v, which blocks nothing: error %v", n, healthy, err)
 			}
 			return remotes.Skip(tie, status.BlockedAt.Skip)
 		}
@@ -257,7 +257,7 @@ func (c *remoteCluster) repair() {
 func (c *remoteCluster) checkState(n *node, state remote.Class) {
 	ordinary := []remote.Class{remote.Running, remote.Unknown, remote.Unavailable, remote.Throttled}
 	if !slices.Contains(ordinary, state) && !c.caused[state] {
-		c.fail("FAN-16", "%s reports the remote child as %s without a cause", n.name, state)
+		c.fail("FAN-16", "%s reports the remote child as %s without a cause", n, state)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/sim/check"
+	"narad/sim/model"
 )
 
 // This file checks the duplicates that arrive at a remote child (INV-33).
@@ -155,7 +156,7 @@ func (c *remoteCluster) sending(n *check.Node, v fanout.Sending) {
 	s.saved[w.line] = saved
 	if v.From < saved {
 		c.fail("INV-33", "%s sends partition %d to the remote cluster from offset %d, although the "+
-			"cursor was saved at %d", n.Name(), v.Parent.Partition, v.From, saved)
+			"cursor was saved at %d", n.Name(), v.Parent.Partition, model.Offset(v.From), saved)
 	}
 
 	if w.unsavedAt == 0 || c.w.Now().Sub(w.unsavedAt) < saveTime {
@@ -241,7 +242,7 @@ func (c *remoteCluster) checkRepeat(id, records int, sender *check.Node, respons
 	switch len(due) {
 	case 0:
 		c.fail("INV-33", "%s sent message %d to the remote cluster, although its worker had got a "+
-			"202 for it, or had not read it", sender.Name(), id)
+			"202 for it, or had not read it", sender.Name(), model.MessageID(id))
 	case 1:
 		now.workers[due[0]].confirmed[due[0].Offset] = !responseLost
 	}
@@ -258,7 +259,7 @@ func (c *remoteCluster) checkRepeat(id, records int, sender *check.Node, respons
 	c.received[id] = append(shipments, now)
 	if len(c.received[id]) > records {
 		c.fail("INV-33", "the remote cluster got message %d again, although nothing kept %s from "+
-			"knowing of its last shipment", id, sender.Name())
+			"knowing of its last shipment", model.MessageID(id), sender.Name())
 	}
 }
 

@@ -163,6 +163,6 @@ func (f *clusterRun) olderOwner() {
 	}
 	serve()
 	if faultFree && oldForm && !newForm {
-		f.fail("CON-45", "%s still sends the old form of a consume two minutes after a refusal", at.name)
+		f.fail("CON-45", "%s still sends the old form of a consume two minutes after a refusal", at)
 	}
 }

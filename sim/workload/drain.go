@@ -5,6 +5,7 @@ import (
 
 	"narad/engine"
 	"narad/sim"
+	"narad/sim/model"
 )
 
 // This file has the phases that follow the traffic on single nodes: healing, the drain and a
@@ -124,7 +125,7 @@ func (r *run) restartQuietly() {
 	for _, n := range r.nodes {
 		n.stopped = true
 		if !n.stopGracefully() {
-			r.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
+			r.fail("INV-10", "%s did not stop gracefully within a minute", n)
 			return
 		}
 		n.boot()
@@ -150,7 +151,7 @@ func (n *node) nothingLeft(topic int) {
 				if n.check.WasAcked(key, h.handle.Offset) {
 					n.run.fail("INV-10",
 						"%s: after a graceful restart of a drained node, offset %d of %s/%d was redelivered",
-						n.name, h.handle.Offset, key.Topic, p)
+						n, model.Offset(h.handle.Offset), key.Topic, p)
 					return
 				}
 				c.ack(h)

@@ -230,7 +230,7 @@ func (n *node) stopGracefully() (stopped bool) {
 	}
 
 	if err != nil && err != engine.ErrClosed {
-		n.run.fail("INV-10", "%s: close failed on a healthy disk: %v", n.name, err)
+		n.run.fail("INV-10", "%s: close failed on a healthy disk: %v", n, err)
 	}
 	n.run.stops++
 	proc.WaitUntil(n.run.e.Now().Add(time.Minute))

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/sim"
+	"narad/sim/model"
 )
 
 // This file makes single partitions fail every file call while the rest of the disk works. The
@@ -221,7 +222,7 @@ func stuckPartition(s *stage) {
 	for i := range int64(5) {
 		h := s.must("INV-02", 0)
 		if h.handle.Offset != i+1 {
-			r.fail("INV-02", "%s: got offset %d, expected %d", n.name, h.handle.Offset, i+1)
+			r.fail("INV-02", "%s: got offset %d, expected %d", n, model.Offset(h.handle.Offset), i+1)
 		}
 		s.ack(h)
 	}

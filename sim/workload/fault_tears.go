@@ -72,7 +72,7 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 		}
 		n.restartIfLatchedLate()
 		if check.IsAlarm(v) && !r.mayBeDamaged() {
-			r.fail("INV-37", "%s reports damage, but there is none: %T %+v", n.name, v, v)
+			r.fail("INV-37", "%s reports damage, but there is none: %T %+v", n, v, v)
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/model"
 )
 
 // In some runs the data directory suffers wear while the node is down: bytes that the node can do
@@ -81,7 +82,7 @@ func isStray(name string) bool { return name == vfs.LostFound || slices.Contains
 // directory.
 func (n *node) removed(file string) {
 	if isStray(path.Base(file)) && !strings.HasPrefix(path.Dir(file), "data/topics/") {
-		n.run.fail("INV-36", "%s removed %s, which is not its own", n.name, file)
+		n.run.fail("INV-36", "%s removed %s, which is not its own", n, model.File(file))
 	}
 	n.check.Unlinked(file)
 }

@@ -14,6 +14,7 @@ import (
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/model"
 )
 
 // This file has the workload for durable leases, which must survive restarts, moves and failovers.
@@ -405,7 +406,7 @@ func (d *durableRun) receive(visibility, wait time.Duration) int {
 	}
 	for _, got := range ds {
 		if got.Durable == nil {
-			d.fail("SQS-11", "offset %d of partition %d has no receipt", got.Offset, got.Partition)
+			d.fail("SQS-11", "offset %d of partition %d has no receipt", model.Offset(got.Offset), got.Partition)
 		}
 		if d.w.Logging() {
 			d.w.Logf("client: received %v for %v", got.Handle, visibility)
@@ -446,7 +447,7 @@ func (d *durableRun) forge(r engine.Receipt) {
 		}
 	}
 	if d.apply(topic, private.ReceiptAction{Receipt: r, Delete: true}) == nil {
-		d.fail("SQS-12", "a forged receipt for offset %d of partition %d was accepted", r.Offset, r.Partition)
+		d.fail("SQS-12", "a forged receipt for offset %d of partition %d was accepted", model.Offset(r.Offset), r.Partition)
 	}
 }
 

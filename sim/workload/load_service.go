@@ -101,7 +101,7 @@ func (s *serviceRun) stopFor(d time.Duration, nodes ...*node) {
 	for _, n := range nodes {
 		releases = append(releases, n.keepDown())
 		if !n.stopGracefully() {
-			s.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
+			s.fail("INV-10", "%s did not stop gracefully within a minute", n)
 		}
 	}
 	s.e.Sleep(until.Sub(s.e.Now()))

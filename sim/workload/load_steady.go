@@ -16,6 +16,7 @@ import (
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
+	"narad/sim/model"
 )
 
 // Most runs check only that a message arrives by the end of the drain, because their faults and
@@ -514,7 +515,7 @@ func (s *steadyRun) ack(via *node, ds []*engine.Delivery) {
 			s.acked++
 		case s.check.Undisturbed(asked):
 			s.fail("INV-27", "%s refused the valid ack of message %d, number %d in a batch of %d: %v",
-				via.m.Name(), ids[i], i+1, len(handles), err)
+				via.m.Name(), model.MessageID(ids[i]), i+1, len(handles), err)
 		}
 	}
 }

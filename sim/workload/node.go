@@ -80,6 +80,12 @@ type node struct {
 	store  *quorum.Store
 }
 
+// String returns the node's name.
+func (n *node) String() string { return n.name }
+
+// AddTo implements [model.Named].
+func (n *node) AddTo(s *model.Subject) { model.Node(n.name).AddTo(s) }
+
 func (r *run) addNode(name string) {
 	rate := r.rate()
 	offset := r.w.Duration(0, 2*time.Second) - time.Second
@@ -274,7 +280,7 @@ func (n *node) boot() {
 			return
 		}
 		if err != nil {
-			n.run.fail("INV-02", "%s failed to start: %v", n.name, err)
+			n.run.fail("INV-02", "%s failed to start: %v", n, err)
 			return
 		}
 		n.engine = eng

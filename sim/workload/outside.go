@@ -80,7 +80,7 @@ func (n *node) seeGroup(v group.Event) {
 		// A node that discards its Raft log gets the data back from the other replicas, so no
 		// client would notice. Only this check does.
 		if v.Group < 0 && !r.mayBeDamaged() {
-			r.fail("REP-02", "%s has given up a Raft log that nothing has damaged: %v", n.name, v.Err)
+			r.fail("REP-02", "%s has given up a Raft log that nothing has damaged: %v", n, v.Err)
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"narad/segment"
 	"narad/sim/check"
 	"narad/sim/disk"
+	"narad/sim/model"
 )
 
 // This file checks what replicas have on their disks. No client sees a follower's files until that
@@ -88,7 +89,7 @@ func (r *replicasRun) checkFillsEnded() {
 			return
 		}
 		if status := n.member.Groups()[group-1]; status.Applied > 0 && status.Error == "" {
-			r.fail("REP-02", "%s counts as a copy of %v, but is marked as incomplete", n.name, key)
+			r.fail("REP-02", "%s counts as a copy of %v, but is marked as incomplete", n, key)
 		}
 	})
 }
@@ -116,15 +117,15 @@ func (r *run) checkSaved(n *node, v event.ReplicaSaved) {
 	acks := slots.Slot[slots.Newest].State
 	if acks.Committed != v.Acks.Committed || !slices.Equal(acks.Ahead, v.Acks.Ahead) {
 		r.fail("REP-04", "%s has saved the acks %v of %v, but its file has %v",
-			n.name, v.Acks, v.Key, acks)
+			n, v.Acks, v.Key, acks)
 	}
 	lost := d.AtRisk(path+"/"+committer.AheadFile, 0, -1)
 	if lost != "" && !n.check.Waive(check.UnsyncedAcks, check.DiskFault.If(n.faulted)) {
-		r.fail("REP-04", "%s has saved the acks of %v, but not durably: %s", n.name, v.Key, lost)
+		r.fail("REP-04", "%s has saved the acks of %v, but not durably: %s", n, v.Key, lost)
 	}
 	journal, found := d.DurableFile(path + "/" + ledger.JournalName)
 	if found && !bytes.HasPrefix(journal, v.Journal) {
-		r.fail("REP-04", "%s has saved the journal of %v, but its file differs", n.name, v.Key)
+		r.fail("REP-04", "%s has saved the journal of %v, but its file differs", n, v.Key)
 	}
 }
 
@@ -144,7 +145,7 @@ func (r *run) checkSavedRecords(n *node, v event.ReplicaSaved) {
 	bounds := segment.CombineBounds(file, topicdir.Identity(v.Incarnation, v.Key.Partition))
 	if bounds.Found && bounds.End < v.End { // otherwise the topic has been removed or replaced
 		r.fail("REP-02", "%s has saved %v up to offset %d, but its durable bounds end at %d",
-			n.name, v.Key, v.End, bounds.End)
+			n, v.Key, model.Offset(v.End), bounds.End)
 	}
 }
 
@@ -169,7 +170,7 @@ func (r *replicasRun) checkRemoved(oldest map[engine.Key]int64) {
 	r.eachReplica(func(key engine.Key, _ int, n *node, files []string) {
 		if bases := segmentBases(files); len(bases) > 1 && bases[1] <= oldest[key] {
 			r.fail("RET-05", "%s keeps offsets %d to %d of %v, whose leader has none below %d",
-				n.name, bases[0], bases[1]-1, key, oldest[key])
+				n, bases[0], bases[1]-1, key, oldest[key])
 		}
 	})
 }

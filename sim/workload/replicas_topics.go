@@ -83,7 +83,7 @@ func (r *replicasRun) createTopics() {
 		d := n.m.Disk()
 		_, _, err := d.Lookup(d.Root(), "data/"+group.DirName)
 		if err == nil || len(r.quorum.State().Groups()) > 0 {
-			r.fail("REP-01", "%s has groups before there is a replicated topic", n.name)
+			r.fail("REP-01", "%s has groups before there is a replicated topic", n)
 		}
 	}
 	create(true)

@@ -6,6 +6,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/env"
+	"narad/sim/model"
 )
 
 // This file has the script in which a partition's leader changes while a consumer waits at another
@@ -51,7 +52,7 @@ func (r *replicasRun) failOverWhileWaiting() {
 	const limit = 5 * time.Second
 	if !served.WaitUntil(r.e.Now().Add(limit)) {
 		r.fail("INV-22", "after a failover, a consumer at %s has waited %v for message %d",
-			at.name, limit, r.judge.Next()-1)
+			at, limit, model.MessageID(r.judge.Next()-1))
 	}
 	r.clients.Wait()
 	release()

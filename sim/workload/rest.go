@@ -110,7 +110,7 @@ func (r *run) awaitEach(pending func(*node) string) {
 				break
 			}
 			if waited > restLimit {
-				r.fail("INV-32", "%v after the drain, %s %s", restLimit, n.name, why)
+				r.fail("INV-32", "%v after the drain, %s %s", restLimit, n, why)
 				return
 			}
 			r.e.Sleep(250*time.Millisecond + waited/4)

@@ -2,9 +2,12 @@ package workload
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"narad/engine"
@@ -86,6 +89,9 @@ type Options struct {
 	Watch    *Watch    // nil: no observer
 	Log      io.Writer // receives a human-readable event log; may be nil
 	Record   bool      // keep the choices and client calls in the result
+	// Mute lists checks whose violations do not end the run, by their [model.Violation.Check] or a
+	// prefix of it, such as "check/" for all of that package.
+	Mute []string
 
 	Hang func(report string) // see sim.Options.Hang
 
@@ -248,6 +254,11 @@ func Run(o Options) Result {
 // PlanOf returns the Result.Plan of the run with these options, without simulating it.
 func PlanOf(o Options) string { return newRun(o).plan.String() }
 
+func (o Options) mutes(err error) bool {
+	v, ok := errors.AsType[*model.Violation](err)
+	return ok && slices.ContainsFunc(o.Mute, func(c string) bool { return strings.HasPrefix(v.Check, c) })
+}
+
 func (o Options) policy() sim.Policy {
 	if o.play != nil {
 		return scenarioPolicy(o.Seed)
@@ -269,6 +280,7 @@ func newRun(o Options) *run {
 		MaxSteps: cmp.Or(o.MaxSteps, maxSteps),
 		MaxBurst: maxBurstSteps,
 		Hang:     o.Hang,
+		Tolerate: o.mutes,
 	}
 	if o.Tail != 0 {
 		so.Seed = o.Tail

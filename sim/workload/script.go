@@ -168,7 +168,7 @@ func (s *stage) send(ids []int, messages []engine.Message) {
 	var err error
 	produce := func(eng *engine.Internals) { err = n.accept(eng, ids, messages) }
 	if n.call("produce", time.Minute, produce) != responded || err != nil {
-		r.fail("AVL-02", "%s: a script's produce failed: %v", n.name, err)
+		r.fail("AVL-02", "%s: a script's produce failed: %v", n, err)
 	}
 	for _, id := range ids {
 		r.messages.Accepted(id)
@@ -198,7 +198,7 @@ func (s *stage) stored(partition, n int) {
 func (s *stage) eventually(rule, what string, holds func() bool) {
 	for end := s.run.e.Now().Add(time.Minute); !holds(); {
 		if s.run.e.Now() > end {
-			s.run.fail(rule, "%s: timed out after a minute waiting until %s", s.node.name, what)
+			s.run.fail(rule, "%s: timed out after a minute waiting until %s", s.node, what)
 		}
 		s.run.e.Sleep(50 * time.Millisecond)
 	}
@@ -211,7 +211,7 @@ func (s *stage) take(partition int32, wait time.Duration) (held, error) {
 	q := c.newCall(wait)
 	if s.node.call("consume", wait+time.Minute, q.ask) != responded {
 		s.run.fail("CON-19", "%s: a script's consume did not return within a minute of its wait time",
-			s.node.name)
+			s.node)
 	}
 	if q.err != nil {
 		return held{}, q.err
@@ -232,7 +232,7 @@ func (s *stage) mustWithin(rule string, partition int, wait time.Duration) held 
 	h, err := s.take(int32(partition), wait)
 	if err != nil {
 		s.run.fail(rule, "%s: partition %d of %s has a message, but a consume returned %v",
-			s.node.name, partition, s.spec.Name, err)
+			s.node, partition, s.spec.Name, err)
 	}
 	return h
 }
@@ -248,7 +248,7 @@ func (s *stage) client() *consumer {
 // restart stops the node gracefully, calls meanwhile, and starts the node.
 func (s *stage) restart(meanwhile func()) {
 	if !s.node.stopGracefully() {
-		s.run.fail("INV-10", "%s did not stop gracefully within a minute", s.node.name)
+		s.run.fail("INV-10", "%s did not stop gracefully within a minute", s.node)
 	}
 	if meanwhile != nil {
 		meanwhile()

@@ -10,6 +10,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/sim/check"
+	"narad/sim/model"
 )
 
 // A server runs the engine with options under which it omits most events, and so takes other paths
@@ -58,7 +59,7 @@ func asBroker(s *stage) {
 	var err error
 	create := func(eng *engine.Internals) { _, err = eng.CreateTopic(s.spec) }
 	if s.node.call("create topic", time.Minute, create) != responded || err != nil {
-		r.fail("AVL-01", "%s: could not create a topic on a healthy disk: %v", s.node.name, err)
+		r.fail("AVL-01", "%s: could not create a topic on a healthy disk: %v", s.node, err)
 	}
 	c := &blackBox{stage: s, messages: &check.Messages{}}
 	for range 2 {
@@ -151,7 +152,7 @@ func (c *blackBox) send() {
 		r.logProduced(err, m)
 	}
 	if c.node.call("produce", time.Minute, produce) != responded || err != nil {
-		r.fail("AVL-02", "%s: a produce failed on a healthy disk: %v", c.node.name, err)
+		r.fail("AVL-02", "%s: a produce failed on a healthy disk: %v", c.node, err)
 	}
 	c.messages.Accepted(id)
 	if !c.available[id].received {
@@ -210,7 +211,7 @@ func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine
 	}
 	consume := func(eng *engine.Internals) { q.put(c.node.recorded(engineQueue{eng}, eng)) }
 	if c.node.call("consume", wait+time.Minute, consume) != responded {
-		r.fail("CON-19", "%s: a consume did not return within a minute of its wait time", c.node.name)
+		r.fail("CON-19", "%s: a consume did not return within a minute of its wait time", c.node)
 	}
 	switch {
 	case errors.Is(q.err, engine.ErrEmpty) && wait < time.Second:
@@ -218,9 +219,9 @@ func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine
 	case errors.Is(q.err, engine.ErrEmpty):
 		c.missed(partition)
 	case q.err != nil:
-		r.fail("INV-02", "%s: a consume failed on a healthy disk: %v", c.node.name, q.err)
+		r.fail("INV-02", "%s: a consume failed on a healthy disk: %v", c.node, q.err)
 	case len(q.deliveries) == 0:
-		r.fail("INV-28", "%s: a batch returned no message and no error", c.node.name)
+		r.fail("INV-28", "%s: a batch returned no message and no error", c.node)
 	}
 	r.logDelivered("consume", q.deliveries...)
 	for _, d := range q.deliveries {
@@ -248,7 +249,7 @@ func (c *blackBox) missed(partition int32) {
 	for id, m := range c.available {
 		if m.since < since && (partition == engine.AnyPartition || partition == m.partition) {
 			r.fail("INV-17", "%s: a consume returned empty although message %d has been available in partition %d for %v",
-				c.node.name, id, m.partition, r.e.Now().Sub(m.since))
+				c.node, model.MessageID(id), m.partition, r.e.Now().Sub(m.since))
 		}
 	}
 }

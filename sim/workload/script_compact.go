@@ -159,7 +159,7 @@ func (s *stage) awaitCompacted() {
 			return
 		}
 		if r.e.Now() > end {
-			r.fail("RCL-06", "%v after the acks, %s: %s", reclaimLimit, s.node.name, excess)
+			r.fail("RCL-06", "%v after the acks, %s: %s", reclaimLimit, s.node, excess)
 		}
 	}
 }
@@ -246,7 +246,7 @@ func (r *replicasRun) pinSpace() {
 	}
 	r.receiveJobs(jobs, pinnedJobs/pinnedEvery, func(d *engine.Delivery) bool {
 		if !isKept(d) {
-			r.fail("RCL-08", "offset %d was delivered again after its compaction", d.Offset)
+			r.fail("RCL-08", "offset %d was delivered again after its compaction", model.Offset(d.Offset))
 		}
 		return true
 	})
@@ -273,7 +273,7 @@ func (r *replicasRun) receiveJobs(jobs []engine.Message, count int, ack func(*en
 		got, err := q.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {
 			if !bytes.Equal(d.Payload, jobs[d.Offset].Payload) {
-				r.fail("RCL-06", "offset %d was delivered with another payload", d.Offset)
+				r.fail("RCL-06", "offset %d was delivered with another payload", model.Offset(d.Offset))
 			}
 			if !ack(d) || q.Ack(d.Topic, d.Handle) == nil {
 				seen[d.Offset] = true

@@ -19,6 +19,7 @@ import (
 	"narad/internal/statefile"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/model"
 	"narad/wal"
 )
 
@@ -279,7 +280,7 @@ func (s *specimen) repairLedger(partition string) {
 	var renamed []string
 	checkGone := func(file string) {
 		if s.m.Disk().MayReturn(file) {
-			s.fail("INV-37", "spare: %s, but a power loss could bring back %s", s.damage, file)
+			s.fail("INV-37", "spare: %s, but a power loss could bring back %s", s.damage, model.File(file))
 		}
 	}
 	s.m.OnName = func(file string) {

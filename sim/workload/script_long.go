@@ -69,7 +69,7 @@ func scatteredLeases(s *stage) {
 		patch.Expire = new(true)
 	}
 	if !o.alter(s.spec.Name, patch) {
-		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
+		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node)
 	}
 	const many = 400
 	s.putMany(0, many)
@@ -133,7 +133,7 @@ func extendedLeases(s *stage) {
 		again := s.takeMany(0, 100)
 		if len(again) == 0 {
 			s.run.fail("INF-20", "%s: %d extended leases have expired, but their messages were not redelivered",
-				s.node.name, left)
+				s.node, left)
 		}
 		s.client().settleBatch(again, model.OpAck, private.OpAck)
 		left -= len(again)
@@ -316,7 +316,7 @@ func (s *stage) drained() {
 		case errors.Is(err, engine.ErrEmpty):
 			return
 		case err != nil:
-			s.run.fail("INV-02", "%s: a consume failed after the disk recovered: %v", s.node.name, err)
+			s.run.fail("INV-02", "%s: a consume failed after the disk recovered: %v", s.node, err)
 		}
 		s.ack(h)
 	}

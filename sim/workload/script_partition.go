@@ -9,6 +9,7 @@ import (
 	"narad/env/vfs"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/model"
 )
 
 // This file has the scripts that concern one partition: it cannot be opened, it is added while a
@@ -48,7 +49,7 @@ func blockedPartition(s *stage) {
 	}
 	if got == 0 {
 		s.run.fail("CON-15", "%s: partition %d cannot be opened, and none of %d consumes got a message from the others: %v",
-			s.node.name, bad, s.spec.Partitions, last)
+			s.node, bad, s.spec.Partitions, last)
 	}
 }
 
@@ -60,7 +61,7 @@ func grown(s *stage) {
 	s.run.e.Sleep(3 * time.Second)
 	more := s.spec.Partitions + 1
 	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{Partitions: &more}) {
-		s.run.fail("AVL-01", "%s: could not add a partition on a healthy disk", s.node.name)
+		s.run.fail("AVL-01", "%s: could not add a partition on a healthy disk", s.node)
 	}
 	s.put(more - 1)
 	parked.Wait()
@@ -104,7 +105,7 @@ func cutWhileStopped(s *stage) {
 	var corrupt *engine.CorruptError
 	if !errors.As(err, &corrupt) {
 		s.run.fail("REC-07", "%s: the log was truncated while the node was stopped, but a consume returned offset %d, %v",
-			s.node.name, h.handle.Offset, err)
+			s.node, model.Offset(h.handle.Offset), err)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/sim"
+	"narad/sim/model"
 )
 
 // This file has the script in which the WAL fails while many appends are queued behind the failing
@@ -91,14 +92,14 @@ func (s *stage) offer(count int) []int {
 	switch {
 	case got != responded:
 		r.fail("INV-31", "%s: message %d waited behind a failed write of the WAL, and got no response",
-			n.name, ids[0])
+			n, model.MessageID(ids[0]))
 	case err == nil:
 		for _, id := range ids {
 			r.messages.Accepted(id)
 		}
 		return ids
 	case !errors.Is(err, engine.ErrProduceFailed) && !errors.Is(err, engine.ErrDiskFull):
-		r.fail("WAL-11", "%s: a produce behind a failed write of the WAL returned %v", n.name, err)
+		r.fail("WAL-11", "%s: a produce behind a failed write of the WAL returned %v", n, err)
 	}
 	return nil
 }

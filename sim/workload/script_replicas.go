@@ -14,6 +14,7 @@ import (
 	"narad/engine/ledger"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/model"
 )
 
 // This file has most of the scripts that end a run of ReplicasProfile. Each has one known fault,
@@ -36,7 +37,7 @@ func (r *replicasRun) handOver() {
 	for r.consume(r.topics[0]) {
 	}
 	if !n.stopGracefully() || n.lingers() {
-		r.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
+		r.fail("INV-10", "%s did not stop gracefully within a minute", n)
 	}
 	for end := r.e.Now().Add(6 * time.Second); r.e.Now() < end; r.e.Sleep(400 * time.Millisecond) {
 		_ = r.produceOne(r.anyNode(), r.draft(r.topics[0].Name)) // the judge has the outcome
@@ -347,7 +348,7 @@ func (r *replicasRun) loseMajority() {
 	end := r.isolate(n)
 	r.clients.Go("producer", func() {
 		if r.produceOne(n, r.draft(r.topics[0].Name)) == nil {
-			r.fail("REP-02", "%s accepted a replicated message without a majority", n.name)
+			r.fail("REP-02", "%s accepted a replicated message without a majority", n)
 		}
 	})
 	for range 6 {
@@ -355,7 +356,7 @@ func (r *replicasRun) loseMajority() {
 		asked := r.e.Now()
 		if err := r.produceOrdinary(n); err != nil || r.e.Now().Sub(asked) > 500*time.Millisecond {
 			r.fail("REP-01", "an ordinary produce at %s, which has no peers, took %v: %v",
-				n.name, r.e.Now().Sub(asked), err)
+				n, r.e.Now().Sub(asked), err)
 		}
 	}
 	r.clients.Wait()
@@ -446,7 +447,7 @@ func (r *replicasRun) recoverGroups() {
 			result, err := b.RecoverGroups()
 			for _, number := range result.Stranded {
 				if slices.Contains(recovered, number) {
-					r.fail("REP-02", "repeating the request has interrupted the fill of group %d", number)
+					r.fail("REP-02", "repeating the request has interrupted the fill of group %d", model.Group(number))
 				}
 			}
 			recovered = append(recovered, result.Stranded...)

@@ -7,6 +7,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/env/vfs"
+	"narad/sim/model"
 )
 
 // This file has the scripts about consumer state: the files in which a partition saves its acks.
@@ -75,7 +76,7 @@ func killedThenPowerLoss(s *stage) {
 			s.ack(h)
 		default:
 			s.run.fail("Q-08", "%s: the ack of offset %d survived a kill but was lost in a power loss %v later",
-				s.node.name, h.handle.Offset, s.wait())
+				s.node, model.Offset(h.handle.Offset), s.wait())
 		}
 	}
 }

@@ -104,7 +104,7 @@ internal/metastore, sim < sim/quorum # the Raft model knows no engine
 cluster/node, sim/quorum < sim/simcluster # a test cluster includes no checker
 internal/textfile < sim/history # it judges any deployment, so it knows neither the engine nor the simulator
 engine, sim, sim/history, server/declare/flagtext < sim/scenario # the language runs nothing
-NONE < sim/model # the reference queue shares no code with the real one
+internal/base < sim/model # the reference queue shares only names with the real one
 cluster/node, sim, sim/model, sim/history < sim/check # checkers see the engine through its events and its disk
 server, server/sqs, sim, sim/model < sim/fronts # it translates calls, whichever workload makes them
 sim/quorum, sim/scenario, sim/check, sim/shrink, sim/fronts < sim/workload # production never imports workloads
