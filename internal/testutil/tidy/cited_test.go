@@ -1,12 +1,10 @@
 package tidy
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"testing"
@@ -26,48 +24,21 @@ type requirement struct {
 	id   string
 	area string
 	n    int
-	open bool // its checkbox is unticked
 }
 
 var (
-	defined = regexp.MustCompile(`^- (?:\[.\] )?\*\*([A-Z]+)-(\d+)\b`)
-	goals   = regexp.MustCompile(`\bS-(\d+)\b`)
+	defined = regexp.MustCompile(`(?m)^- \*\*([A-Z]+)-(\d+)\*\* `)
 	// cites matches an ID or a range of IDs: COM-01..COM-03, COM-01…03.
 	cites = regexp.MustCompile(`\b([A-Z]{1,4})-(\d+)(?:(?:\.\.|…|–)(?:[A-Z]{1,4}-)?(\d+))?`)
 )
 
-// requirements parses every line that defines an ID, sorted by area and number.
+// requirements parses every line that defines an ID.
 func requirements(text string) (all []requirement) {
-	add := func(area, number string, open bool) {
-		n, _ := strconv.Atoi(number)
-		all = append(all, requirement{area + "-" + number, area, n, open})
+	for _, m := range defined.FindAllStringSubmatch(text, -1) {
+		n, _ := strconv.Atoi(m[2])
+		all = append(all, requirement{m[1] + "-" + m[2], m[1], n})
 	}
-	for line := range strings.Lines(text) {
-		if m := defined.FindStringSubmatch(line); m != nil {
-			add(m[1], m[2], strings.HasPrefix(line, "- [ ]"))
-		} else if strings.HasPrefix(line, "- S-") {
-			for _, m := range goals.FindAllStringSubmatch(line, -1) {
-				add("S", m[1], false)
-			}
-		}
-	}
-	sort.SliceStable(all, func(i, j int) bool {
-		if all[i].area != all[j].area {
-			return all[i].area < all[j].area
-		}
-		return all[i].n < all[j].n
-	})
-	return slices.CompactFunc(all, func(a, b requirement) bool { return a.id == b.id })
-}
-
-// The page's first sentence counts its lines.
-func TestRequirementsAreCounted(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/requirements.md")
-	require.NoError(t, err)
-	count := func(prefix string) int { return strings.Count(string(page), "\n- "+prefix) }
-	intro, _, _ := strings.Cut(string(page), "\n## ")
-	require.Contains(t, intro, fmt.Sprintf("%d requirements, %d invariants, %d known bugs",
-		count("["), count("**INV-"), count("**BUG-")))
+	return all
 }
 
 // proves reports whether citations in path count: it must be a test, or simulator, fuzz or
@@ -126,12 +97,12 @@ func citations(t *testing.T, root string) map[string]map[int]bool {
 	return found
 }
 
-// notYet heads the section that lists unmet requirements. Tests must not cite them.
-const notYet = "\n## Not at this stage\n"
+// notTested heads the section that lists untested requirements. Tests must not cite them.
+const notTested = "\n## Not tested\n"
 
-// excused returns the IDs in the first column of the notYet table.
+// excused returns the IDs in the first column of the notTested table.
 func excused(text string) map[string]map[int]bool {
-	_, section, _ := strings.Cut(text, notYet)
+	_, section, _ := strings.Cut(text, notTested)
 	all := map[string]map[int]bool{}
 	for line := range strings.Lines(section) {
 		if cells := strings.Split(line, "|"); len(cells) == 4 {
@@ -147,7 +118,7 @@ func excused(text string) map[string]map[int]bool {
 }
 
 // TestCited checks that every requirement is cited by a test, checker or mutant, unless it is
-// listed as unmet, in which case only mutants may cite it.
+// listed as untested, in which case only mutants may cite it.
 func TestCited(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	const root = "../../.."
@@ -155,6 +126,7 @@ func TestCited(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	require.Greater(t, len(requirements(string(text))), 500, "the page's format has changed")
 	found, later := citations(t, root), excused(string(text))
 	have, total := map[string]int{}, map[string]int{}
 	var areas []string
@@ -163,13 +135,10 @@ func TestCited(t *testing.T) {
 			areas = append(areas, r.area)
 		}
 		listed := later[r.area][r.n]
-		if r.open && !listed {
-			t.Errorf("%s is neither ticked nor listed as not met at this stage", r.id)
-		}
 		delete(later[r.area], r.n)
 		switch tested, is := found[r.area][r.n]; {
 		case tested && listed:
-			t.Errorf("%s is cited, and listed as not met at this stage", r.id)
+			t.Errorf("%s is cited, and listed as not tested", r.id)
 		case is:
 			have[r.area]++
 		case !listed:
@@ -181,13 +150,13 @@ func TestCited(t *testing.T) {
 	}
 	for area, left := range later {
 		for n := range left {
-			t.Errorf("%s-%d is listed as not met at this stage, there is no such line", area, n)
+			t.Errorf("%s-%d is listed as not tested, there is no such line", area, n)
 		}
 	}
 }
 
 // TestInvariantsNameTheirChecker checks that some code raises every invariant that is not listed as
-// unmet. A test in sim/check generates the page from the source.
+// untested. A test in sim/check generates the page from the source.
 func TestInvariantsNameTheirChecker(t *testing.T) {
 	text, err := os.ReadFile("../../../docs/requirements.md")
 	if err != nil {
@@ -209,20 +178,17 @@ func TestInvariantsNameTheirChecker(t *testing.T) {
 }
 
 func TestCitedFindsCitations(t *testing.T) {
-	got := requirements("- [ ] **COM-02** x [scope: node] [check: unit]\n- [x] **COM-01** x [scope: cluster]\n- **INV-01 Name.** x INV-02\n- S-01 a. S-03 b.\n- **BUG-7** x COM-05\nCOM-09\n")
-	want := []requirement{
-		{"BUG-7", "BUG", 7, false}, {"COM-01", "COM", 1, false}, {"COM-02", "COM", 2, true}, {"INV-01", "INV", 1, false}, {"S-01", "S", 1, false},
-		{"S-03", "S", 3, false},
-	}
+	got := requirements("- **COM-02** x\n- **INV-01** x INV-02\nCOM-09\n")
+	want := []requirement{{"COM-02", "COM", 2}, {"INV-01", "INV", 1}}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v", got)
 	}
 	var ids []string
-	cited("// COM-03, INV-12; REC-01..REC-03, INF-08…10 and BUG-99", func(area string, n int) { ids = append(ids, area+strconv.Itoa(n)) })
-	if want := []string{"COM3", "INV12", "REC1", "REC2", "REC3", "INF8", "INF9", "INF10", "BUG99"}; !slices.Equal(ids, want) {
+	cited("// COM-03, INV-12; REC-01..REC-03, INF-08…10 and Q-99", func(area string, n int) { ids = append(ids, area+strconv.Itoa(n)) })
+	if want := []string{"COM3", "INV12", "REC1", "REC2", "REC3", "INF8", "INF9", "INF10", "Q99"}; !slices.Equal(ids, want) {
 		t.Errorf("got %v", ids)
 	}
-	late := excused("| ZZ-09 | x |\n" + notYet + "ZZ-08\n\n| lines | why |\n|---|---|\n| ZZ-01..ZZ-03, YY-7 | not ZZ-05 |\n")
+	late := excused("| ZZ-09 | x |\n" + notTested + "ZZ-08\n\n| lines | why |\n|---|---|\n| ZZ-01..ZZ-03, YY-7 | not ZZ-05 |\n")
 	if len(late) != 2 || len(late["ZZ"]) != 3 || !late["YY"][7] {
 		t.Errorf("got %v", late)
 	}

@@ -15,6 +15,7 @@
 //   - cited_test.go: which lines of docs/requirements.md a test, checker or mutant cites; -v prints
 //     the table.
 //   - delivery_test.go: the tests, invariants and profiles that delivery.md cites must exist.
+//   - commits_test.go: no page names a commit, other than for a data format.
 //   - width_test.go: prose wraps at 100 columns.
 //   - module_test.go: loads the sources.
 package tidy
