@@ -89,16 +89,17 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster]
+        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster, generated]
         shard: [1, 2, 3, 4, 5, 6, 7, 8]
     steps:
       - uses: actions/download-artifact@v4
         with:
           name: narad-sim
+      # The budget leaves half of the job's time for the last seeds and the stories.
       - run: |
           chmod +x narad-sim
           ./narad-sim --profile ${{ matrix.profile }} --first ${{ github.run_number }}000000 \
-            --seeds ${{ matrix.profile == 'replicas' && 50000 || 200000 }} --shard ${{ matrix.shard }}/8
+            --budget 1h --shard ${{ matrix.shard }}/8
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
         with:
@@ -112,7 +113,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster]
+        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster, generated]
     steps:
       - uses: actions/download-artifact@v4
         with:
@@ -121,9 +122,19 @@ jobs:
         with:
           pattern: shard-${{ matrix.profile }}-[0-9]*
           path: shards
-      - run: chmod +x narad-sim && ./narad-sim merge --junit report.xml --json report.json shards
+          merge-multiple: true
+      - shell: bash
+        run: |
+          chmod +x narad-sim
+          ./narad-sim merge --junit report.xml --json report.json shards | tee report.txt
+      - if: ${{ !cancelled() }}
+        run: (echo '```'; tail -c 500000 report.txt; echo '```') >>"$GITHUB_STEP_SUMMARY"
+      # The first seed of each kind of failure has its story (.txt) and its report (.html).
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
         with:
           name: report-${{ matrix.profile }}
-          path: report.*
+          path: |
+            report.*
+            shards/*.txt
+            shards/*.html

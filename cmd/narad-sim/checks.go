@@ -9,7 +9,6 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"narad/sim/check"
-	"narad/sim/history"
 	"narad/sim/workload"
 )
 
@@ -20,14 +19,6 @@ func judgedTables(r workload.Result, all bool) string {
 		return r.Promises.String()
 	}
 	return checkTable(r.Checks.All()) + "\n" + r.Promises.Table(math.MaxInt)
-}
-
-func promisesByName(t history.Tally) map[string]history.Count {
-	byName := map[string]history.Count{}
-	for p, count := range t {
-		byName[history.Promise(p).String()] = count
-	}
-	return byName
 }
 
 // checkTable lists the checks that ran and how often, so that a pass can be judged by what it

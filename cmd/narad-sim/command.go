@@ -57,16 +57,19 @@ default seeds, and a sample of every other profile, on all cores.
 To see a failure, plant a known bug with --mutant; "narad-sim mutants --list"
 names them. This needs the go command and a checkout, which it leaves unchanged.
 
-Every run ends with a verdict. Ctrl-C prints the results so far. The exit status
-is 0 without a violation, 1 after one (also with --mutant), 2 if the command
-could not run, and 130 if interrupted before any violation.
+Every run ends with a verdict. The first seed of each kind of failure is explained,
+and its story and its report are written to the directory --out.
+
+Ctrl-C prints the results so far. The exit status is 0 without a violation, 1
+after one (also with --mutant), 2 if the command could not run, and 130 if it was
+interrupted before any violation.
 Flags may be written with one dash or two: -seed 42 is --seed 42.
 
 Profiles:` + profileHelp(),
 		Example: `  narad-sim run scenario.txt               # ask your own question
   narad-sim --mutant ` + exampleMutant + ` --report failure.html
   narad-sim --profile cluster --seeds 10000 --resume FILE
-  narad-sim --seeds 99999 --shard 3/16     # one machine's part; see "merge"
+  narad-sim --budget 1h --shard 3/16       # one machine's part; see "merge"
   narad-sim --twice                        # check determinism
   narad-sim --seed 42                      # replay a seed with its event log
   narad-sim --seed 42 --shrink -o min.json # minimize a failure
@@ -82,10 +85,10 @@ Profiles:` + profileHelp(),
 	root.AddCommand(bind(&mergeFlags{}, &cobra.Command{
 		Use:   "merge DIR|FILE...",
 		Short: "Combine the results of a sharded campaign",
-		Long: `Read the JSON files that "narad-sim --shard k/n" wrote, group the failures and
-print the command that replays each group. Directories are searched recursively.
-A missing or interrupted shard is a failure; shards from different campaigns or
-builds are a usage error.`,
+		Long: `Read the JSON files that "narad-sim --shard k/n" wrote, group the failures, and
+print the story of each group's first seed. Directories are searched recursively.
+A missing or interrupted shard is a failure, but one that has used up its --budget
+is not. Shards from different campaigns or builds are a usage error.`,
 		Example: `  narad-sim merge shards
   narad-sim merge --junit report.xml --json report.json shards`,
 		Args: cobra.MinimumNArgs(1),
@@ -98,6 +101,7 @@ the tests that the patch names, and report which check catches the bug. A mutant
 that survives is a failure. Run this inside the module; it needs the go command.`,
 		Example: `  narad-sim mutants --list
   narad-sim mutants --only ack-by-offset
+  narad-sim mutants --mute check/ # which bugs do the other checks catch?
   narad-sim mutants --part 0/4    # the first of four shards
   narad-sim mutants --refresh     # update the patches after a refactoring`,
 	}), bind(&tortureFlags{}, &cobra.Command{

@@ -7,7 +7,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
+	"runtime/debug"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -17,6 +18,9 @@ import (
 	"narad/sim/campaign"
 	"narad/sim/workload"
 )
+
+// shrinkBudget is the default of --budget for --shrink.
+const shrinkBudget = 5 * time.Minute
 
 // failureFlags select how to analyse a single run.
 type failureFlags struct {
@@ -36,7 +40,8 @@ func (f *failureFlags) register(set *pflag.FlagSet) {
 	set.BoolVar(&f.shrink, "shrink", false,
 		"with --seed or --plan: search for a smaller run with the same failure")
 	set.StringVarP(&f.out, "output", "o", "", "with --shrink: write the plan to `file` (default: seed-N.json)")
-	set.DurationVar(&f.budget, "budget", 5*time.Minute, "with --shrink: time limit; 30s when --mutant searches")
+	set.DurationVar(&f.budget, "budget", 0,
+		"start no seed of a campaign after this time; with --shrink, its limit (default 5m; 30s with --mutant)")
 	set.IntVar(&f.runs, "runs", 20_000, "with --shrink: maximum number of runs")
 	set.DurationVar(&f.until, "until", 0,
 		"with --seed or --plan: stop at this virtual time and print every node's and task's state")
@@ -167,12 +172,27 @@ func writeCase(c campaign.Case, path string) error {
 	return os.WriteFile(path, b.Bytes(), 0o644)
 }
 
-// commit returns the current git commit, or "" if it is unknown. A plan is only guaranteed to
-// replay on the source that produced it.
-func commit() string {
-	out, err := exec.Command("git", "describe", "--always", "--dirty", "--abbrev=12").Output()
-	if err != nil {
-		return ""
+// commit names the source of this binary, on which the run of a seed depends. "go run" does not
+// stamp it, but works only in the checkout.
+var commit = sync.OnceValue(func() string {
+	stamp := map[string]string{}
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			stamp[s.Key] = s.Value
+		}
 	}
-	return strings.TrimSpace(string(out))
-}
+	revision, modified := stamp["vcs.revision"], stamp["vcs.modified"] == "true"
+	if revision == "" {
+		// The second argument fails in any other repository.
+		out, err := exec.Command("git", "rev-parse", "HEAD", "HEAD:cmd/narad-sim").Output()
+		if err != nil {
+			return "unknown"
+		}
+		revision, modified = string(out), exec.Command("git", "diff", "--quiet", "HEAD").Run() != nil
+	}
+	revision = revision[:min(len(revision), 12)]
+	if modified {
+		revision += "-dirty"
+	}
+	return revision
+})

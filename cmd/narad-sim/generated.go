@@ -41,7 +41,7 @@ func generated(f flags) int {
 		return cannotRun(err)
 	}
 	fmt.Printf("wrote %s:\n\n%s\n", run.file, text)
-	if _, err := run.replay(s); err != nil {
+	if _, err := run.replay(os.Stdout, s); err != nil {
 		return cannotRun(err)
 	}
 

@@ -4,7 +4,7 @@
 //	narad-sim             run the node profile and a sample of the others, on all cores
 //	narad-sim --seed 42   replay one seed with its event log
 //	narad-sim --mutant M  plant a known bug, then find, shrink and explain it
-//	narad-sim run FILE    play a scenario file, and tabulate its outcomes
+//	narad-sim run FILE    play a scenario file, or a directory of them
 //	narad-sim points      list the points at which a scenario can aim a fault
 //	narad-sim check       test a running deployment, or judge a recorded history
 //	narad-sim merge DIR   combine the results of a campaign that ran with --shard
@@ -23,12 +23,9 @@ package main
 
 import (
 	"bufio"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"runtime/debug"
-	"runtime/pprof"
 	"slices"
 	"strings"
 	"time"
@@ -44,6 +41,9 @@ import (
 // defaultSeeds is the number of seeds run by default. The README promises at least 200 seeds within
 // two minutes on two cores.
 const defaultSeeds = 250
+
+// budgetSeeds replaces defaultSeeds in a campaign with a budget. It is the range that shards divide.
+const budgetSeeds = 1_000_000
 
 func main() { os.Exit(execute(os.Args[1:])) }
 
@@ -90,7 +90,11 @@ func (f *flags) register(set *pflag.FlagSet) {
 	set.StringVar(&f.resume, "resume", "", "record passing seeds in `file`, and skip those already there")
 	set.Var(&f.shard, "shard",
 		"run part `k/n` of the seeds, for k from 1 to n, and write JSON and JUnit XML for narad-sim merge")
-	set.StringVar(&f.out, "out", "shards", "with --shard: the `directory` for the results")
+	set.StringVar(&f.out, "out", "",
+		"`directory` for the stories and reports of failures, and for a shard's results "+
+			`(default "failures", or "shards" with --shard; none with --json or --hashes)`)
+	set.StringSliceVar(&f.campaign.Mute, "mute", nil,
+		"ignore the violations of the `checks` whose names begin like this, such as check/durable")
 	set.Uint64Var(&f.seed, "seed", 0, "replay a single seed with its event log")
 	set.BoolVar(&f.quiet, "quiet", false, "with --seed: omit the event log")
 	f.failure.register(set)
@@ -102,6 +106,9 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 			return err
 		}
 	}
+	if !set.Changed("budget") && !f.hunt {
+		f.failure.budget = shrinkBudget
+	}
 	if err := f.failure.check(set.Changed("seed") || f.hunt); err != nil {
 		return err
 	}
@@ -109,8 +116,24 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 	if f.campaign.Profile == workload.EnumeratedProfile && !set.Changed("seeds") {
 		f.campaign.Seeds = workload.Situations()
 	}
+	if set.Changed("budget") && !f.single && !f.hunt {
+		f.campaign.Budget = f.failure.budget
+		if !set.Changed("seeds") && f.campaign.Profile != workload.EnumeratedProfile {
+			f.campaign.Seeds = budgetSeeds
+		}
+		if f.goals == goalsAuto { // the machine's speed must not decide the verdict
+			f.goals = goalsIgnore
+		}
+	}
+	switch {
+	case f.out != "":
+	case f.shard.Of > 0:
+		f.out = "shards"
+	case !f.json && !f.hashes:
+		f.out = "failures"
+	}
 	// Other profiles are sampled only if the user has not chosen what to run.
-	choosesRuns := []string{"profile", "seeds", "first", "shard", "resume", "hashes"}
+	choosesRuns := []string{"profile", "seeds", "first", "shard", "resume", "hashes", "budget"}
 	f.campaign.Sample = !slices.ContainsFunc(choosesRuns, set.Changed)
 
 	switch {
@@ -118,8 +141,10 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 		return errors.New("--shard cannot be combined with --seed, --plan, --resume or --hashes")
 	case f.shard.Of > f.campaign.Seeds:
 		return fmt.Errorf("%d seeds cannot fill %d shards", f.campaign.Seeds, f.shard.Of)
-	case f.shard.Of == 0 && set.Changed("out"):
-		return errors.New("--out needs --shard")
+	case (f.single || f.hunt) && (set.Changed("out") || set.Changed("mute")):
+		return errors.New("--out and --mute are for a campaign, not for --seed, --plan or --mutant")
+	case set.Changed("mute") && (f.resume != "" || f.shard.Of > 0):
+		return errors.New("--mute cannot be combined with --resume or --shard")
 	case f.campaign.Seeds < 1 || f.campaign.Workers < 0:
 		return errors.New("--seeds must be at least 1, and --workers must not be negative")
 	case f.goals != goalsAuto && f.goals != goalsRequire && f.goals != goalsIgnore:
@@ -195,144 +220,6 @@ func givenFlags(set *pflag.FlagSet, except ...string) (args []string) {
 		args = append(args, "--"+flag.Name+"="+report.ShellQuote(value))
 	})
 	return args
-}
-
-// memoryPerWorker is each worker's share of the soft memory limit. Without a limit, 100,000 seeds
-// on two cores used 18 GB.
-const memoryPerWorker = 2 << 30
-
-// tuneGC trades memory for fewer collections, because most runs have a small live heap and produce
-// a lot of garbage. GOGC and GOMEMLIMIT take precedence.
-func tuneGC(workers int) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(400)
-	}
-	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(int64(workers) * memoryPerWorker)
-	}
-}
-
-// runCampaign runs many seeds and returns the exit status.
-func runCampaign(f flags) int {
-	tuneGC(workers(f.campaign))
-	if f.cpu != "" {
-		stop, err := profileCPU(f.cpu)
-		if err != nil {
-			return cannotRun(err)
-		}
-		defer stop()
-	}
-
-	// The shard file, the journal and the progress bar are optional. Their methods accept nil.
-	var results *shardFile
-	if f.shard.Of > 0 {
-		var err error
-		if results, err = f.beginShard(); err != nil {
-			return usageError("narad-sim", err)
-		}
-	}
-	var j *journal
-	if f.resume != "" {
-		var err error
-		if j, err = openJournal(f.resume, f.campaign); err != nil {
-			return usageError("narad-sim", err)
-		}
-		defer j.close()
-		f.campaign.Passed = j.passed
-	}
-	var p *progress
-	if !f.json && !f.hashes {
-		p = newProgress(f.campaign.Runs()-f.campaign.Earlier(), "seeds")
-	}
-
-	var failed int
-	var simulated time.Duration
-	ctx, stop := untilInterrupt()
-	defer stop()
-	f.campaign.Stop = ctx.Done()
-	// Hashes and shards are compared with those of other runs, so their seeds are fixed.
-	if f.goals == goalsAuto && goalsRequired(f.goals, f.campaign) && !f.hashes && f.shard.Of == 0 {
-		f.campaign.Covered = func(reached map[string]int) bool {
-			return len(missedGoals(reached, scopeOf(f.campaign))) == 0
-		}
-	}
-	var hashes []string
-	s := f.campaign.Run(func(r workload.Result) {
-		j.record(r)
-		results.record(r)
-		hashes = append(hashes, fmt.Sprintf("%8d %016x", r.Seed, r.Hash))
-		if r.Err != nil {
-			failed++
-			p.clear()
-			fmt.Fprint(os.Stderr, failure(r, r.Profile))
-		}
-		simulated += r.Simulated
-		p.set(len(hashes), "%d failed, %v simulated", failed, simulated.Round(time.Second))
-	})
-	p.clear()
-	if err := results.write(f.out, s); err != nil {
-		return usageError("narad-sim", err)
-	}
-	return summarize(f, s, hashes)
-}
-
-// summarize prints the result of a campaign and returns the exit status.
-func summarize(f flags, s campaign.Summary, hashes []string) int {
-	for _, r := range s.Diverged[:min(len(s.Diverged), 3)] {
-		fmt.Fprint(os.Stderr, divergence(r.Seed, r.Profile))
-	}
-
-	// Only a whole campaign can be expected to reach every goal.
-	var missed []string
-	whole := !s.Stopped && len(s.Failures) == 0 && f.shard.Of == 0
-	if whole && goalsRequired(f.goals, f.campaign) {
-		missed = missedGoals(s.Total.Goals, scopeOf(f.campaign))
-	}
-	v := campaignVerdict(s, f.campaign, missed)
-	switch {
-	case f.json:
-		json.NewEncoder(os.Stdout).Encode(summaryJSON(s))
-		return v.write(os.Stderr) // standard output is for programs to read
-	case f.hashes:
-		slices.Sort(hashes) // runs finish in any order
-		fmt.Println(strings.Join(hashes, "\n"))
-		return v.write(os.Stderr)
-	case f.tables:
-		fmt.Print(
-			table(s, f.campaign),
-			goalTable(s.Total.Goals, scopeOf(f.campaign)),
-			usageTable(s.Total.Goals),
-			faultTable(s.Total.Stats),
-			pointTable(s.Total.Stats),
-			waiverTable(s.Total),
-			workloadTable(s),
-			pairTable(s),
-			"\n")
-	default:
-		fmt.Print(summaryLine(s))
-	}
-	fmt.Print(profileLines(s.Profiles))
-	if len(v.failures) == 0 {
-		fmt.Print(judgedTables(s.Total, f.tables))
-	}
-	return v.write(os.Stdout)
-}
-
-// profileCPU writes a CPU profile to a file until stop is called.
-func profileCPU(path string) (stop func(), err error) {
-	out, err := os.Create(path)
-	if err != nil {
-		return nil, err
-	}
-	if err := pprof.StartCPUProfile(out); err != nil {
-		return nil, errors.Join(err, out.Close())
-	}
-	return func() {
-		pprof.StopCPUProfile()
-		if err := out.Close(); err != nil {
-			fmt.Fprintln(os.Stderr, "narad-sim:", err)
-		}
-	}, nil
 }
 
 // failure describes a failed seed and gives the command that reproduces it.

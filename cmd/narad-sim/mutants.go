@@ -29,9 +29,9 @@ const mutantSeeds = 1000
 type mutantFlags struct {
 	seeds                     int
 	first                     uint64
-	only, by, part            string
+	only, by, part, mute      string
 	undetected, refresh, list bool
-	json, tables, markdown    bool
+	json, tables              bool
 
 	selected []mutants.Mutant
 }
@@ -42,13 +42,14 @@ func (f *mutantFlags) register(set *pflag.FlagSet) {
 	set.StringVar(&f.only, "only", "", "select the mutants whose name contains `text`")
 	set.StringVar(&f.by, "by", "", "select the mutants that this `tier` catches: sim or test")
 	set.StringVar(&f.part, "part", "", "select shard `k/n`: every n-th mutant, starting at index k")
+	set.StringVar(&f.mute, "mute", "",
+		"ignore the violations of the `checks` whose names begin like this, with commas between them")
 	set.BoolVar(&f.undetected, "undetected", false,
 		"select the mutants that no check catches yet, instead of the others")
 	set.BoolVar(&f.refresh, "refresh", false, "adapt stale patches to moved and renamed code, then exit")
 	set.BoolVar(&f.list, "list", false, "list the selected mutants, then exit")
 	set.BoolVar(&f.json, "json", false, "print the results as JSON")
 	set.BoolVar(&f.tables, "tables", false, "print the results as a table")
-	set.BoolVar(&f.markdown, "markdown", false, "print the results as a Markdown table")
 }
 
 func (f *mutantFlags) validate(*pflag.FlagSet) (err error) {
@@ -84,19 +85,15 @@ func (f *mutantFlags) run() int {
 	defer stop()
 	stopAnnouncing := announceInterrupt(ctx, nil, "the current mutant")
 	defer stopAnnouncing()
-	outcomes := runAll(ctx, all, root, f.seeds, f.first)
+	outcomes := f.runAll(ctx, all, root)
 	v := mutantVerdict(outcomes, len(all))
 	v.took = time.Since(start)
 	v.interrupted = ctx.Err() != nil
 
-	// JSON and Markdown have standard output to themselves.
 	switch {
 	case f.json:
 		json.NewEncoder(os.Stdout).Encode(outcomes)
-		return v.write(os.Stderr)
-	case f.markdown:
-		fmt.Print(mutantMarkdown(all, outcomes))
-		return v.write(os.Stderr)
+		return v.write(os.Stderr) // standard output is for programs to read
 	case f.tables:
 		fmt.Print(mutantTable(outcomes))
 	}
@@ -231,16 +228,16 @@ func moduleRoot() (string, error) {
 
 // runAll runs the mutants sequentially. After an interrupt it discards the current mutant's outcome
 // and returns.
-func runAll(
-	ctx context.Context, all []mutants.Mutant, root string, seeds int, first uint64,
+func (f *mutantFlags) runAll(
+	ctx context.Context, all []mutants.Mutant, root string,
 ) (outcomes []mutants.Outcome) {
 	unpatched := control{
-		first: first, run: workload.Run, tested: map[string]error{},
+		first: f.first, run: workload.Run, tested: map[string]error{},
 		test: func(m mutants.Mutant) error { return m.CheckTests(root) },
 	}
 	for i, m := range all {
 		fmt.Fprintf(os.Stderr, "%d/%d %s … ", i+1, len(all), m.Name)
-		o, err := m.Hunt(root, seeds, first)
+		o, err := m.Hunt(root, f.seeds, f.first, "-mute="+f.mute)
 		if err == nil && o.Caught && ctx.Err() == nil {
 			err = unpatched.passes(m, o)
 			o.Caught = err == nil
@@ -257,7 +254,7 @@ func runAll(
 			// Not every test replays, so only the reason tells a catch from a chance failure.
 			fmt.Fprintf(os.Stderr, "caught by %s, %.1f CPU seconds: %.200s\n", o.By, o.CPUSeconds, o.Error)
 		case o.Caught:
-			fmt.Fprintf(os.Stderr, "caught by %s at seed %d, %.1f CPU seconds\n", o.By, o.Seed, o.CPUSeconds)
+			fmt.Fprintf(os.Stderr, "caught by %s at seed %d, %.1f CPU seconds\n", o.Catcher(), o.Seed, o.CPUSeconds)
 		case err != nil:
 			fmt.Fprintf(os.Stderr, "NOT RUN: %v\n", err)
 		default:
@@ -312,7 +309,7 @@ func mutantTable(outcomes []mutants.Outcome) string {
 	for _, o := range outcomes {
 		by := "SURVIVED"
 		if o.Caught {
-			by = o.By
+			by = o.Catcher()
 			if !o.Expected {
 				by += " (unexpected)"
 			}
@@ -320,30 +317,5 @@ func mutantTable(outcomes []mutants.Outcome) string {
 		fmt.Fprintf(t, "%s\t%s\t%d\t%.1f\t%s\n", o.Name, by, o.Seeds, o.CPUSeconds, o.Title)
 	}
 	t.Flush()
-	return b.String()
-}
-
-// mutantMarkdown formats the outcomes as a Markdown table.
-func mutantMarkdown(all []mutants.Mutant, outcomes []mutants.Outcome) string {
-	var b strings.Builder
-	fmt.Fprintln(&b, "| mutant | what it does | breaks | caught by | at seed | seeds | CPU s |")
-	fmt.Fprintln(&b, "|---|---|---|---|---:|---:|---:|")
-	for i, o := range outcomes {
-		by := "**survived**"
-		seed := ""
-		seeds := fmt.Sprint(o.Seeds)
-		switch {
-		case o.Error != "" && !o.Caught:
-			by = "**not run**"
-		case o.Caught && len(all[i].Tests) > 0:
-			by = "`" + all[i].Package + "` " + o.By
-			seeds = ""
-		case o.Caught:
-			by = o.By
-			seed = fmt.Sprint(o.Seed)
-		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %.1f |\n",
-			o.Name, o.Title, all[i].Rule, by, seed, seeds, o.CPUSeconds)
-	}
 	return b.String()
 }

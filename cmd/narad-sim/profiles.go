@@ -58,31 +58,3 @@ func profileHelp() string {
 	}
 	return b.String()
 }
-
-// profileLines says how many seeds of each profile ran, and which profiles did not.
-func profileLines(seeds map[workload.Profile]int) string {
-	var ran, skipped []string
-	for _, p := range profiles {
-		if n := seeds[p.name]; n > 0 {
-			ran = append(ran, fmt.Sprintf("%s %d", p.name, n))
-		} else {
-			skipped = append(skipped, string(p.name))
-		}
-	}
-	return wrapList("seeds by profile:", ran) + wrapList("profiles that did not run:", skipped)
-}
-
-// wrapList formats a list with commas, in lines of at most 100 columns.
-func wrapList(title string, items []string) string {
-	if len(items) == 0 {
-		return title + " none\n"
-	}
-	text, line := "", title
-	for _, item := range items {
-		if len(line)+len(item)+len(" ,") > 100 {
-			text, line = text+line+"\n", " "
-		}
-		line += " " + item + ","
-	}
-	return text + strings.TrimSuffix(line, ",") + "\n"
-}

@@ -30,7 +30,7 @@ func TestResumeSkipsPassedSeeds(t *testing.T) {
 		s := c.Run(j.record)
 		j.close()
 		require.Equal(t, left, s.Seeds)
-		require.Equal(t, "4 seeds", campaignVerdict(s, c, nil).what)
+		require.Equal(t, 4, s.Seeds+c.Earlier())
 	}
 
 	c.Twice = true

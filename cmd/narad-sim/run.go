@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -26,7 +29,7 @@ import (
 
 func runCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "run FILE",
+		Use:   "run FILE|DIR...",
 		Short: "Ask your own question, with a scenario file",
 		Long: `Play a scenario on real engines with many seeds, and print a table of the
 outcomes. The checkers judge every run. A scenario has one step on each line:
@@ -41,15 +44,18 @@ outcomes. The checkers judge every run. A scenario has one step on each line:
   drain orders
   expect delivered b
 
+A DIR stands for all *.txt files below it.
+
 docs/guides/scenarios.md has more examples. A NODE is n1, all, leader, or owner or
 other with an optional :TOPIC/PARTITION. A MESSAGE is a name, or a range: m1..m9.
 
 ` + scenario.Reference(),
 		Example: `  narad-sim run ack-window.txt
   narad-sim run ack-window.txt --explain
+  narad-sim run scenarios --junit report.xml
   narad-sim run ack-window.txt --seed 7 --report run.html
   narad-sim run ack-window.txt --mutant ` + exampleMutant,
-		Args: cobra.ExactArgs(1),
+		Args: cobra.MinimumNArgs(1),
 	}
 }
 
@@ -73,7 +79,9 @@ func pointsCommand() *cobra.Command {
 
 // runFlags are the options of "narad-sim run".
 type runFlags struct {
-	file, report, mutantName     string
+	paths                        []string
+	file                         string // the scenario that is being played
+	report, junit, mutantName    string
 	seeds, nth                   int
 	first, seed                  uint64
 	single, log, checks, explain bool
@@ -90,14 +98,15 @@ func (f *runFlags) register(set *pflag.FlagSet) {
 	set.IntVar(&f.nth, "nth", 1, `with --seed: the operation at which a fault with "each" strikes`)
 	set.BoolVar(&f.log, "log", false, "with --seed: print every event and file operation")
 	set.StringVar(&f.report, "report", "", "draw the first failing run, or else the first, in the HTML `file`")
+	set.StringVar(&f.junit, "junit", "", "write the verdict of each scenario to `file` as JUnit XML")
 	set.BoolVar(&f.explain, "explain", false, "say why messages came back or did not come, and why requests failed")
 	set.BoolVar(&f.checks, "checks", false, "count the promises that were judged, and list the checks that ran")
 	set.StringVar(&f.mutantName, "mutant", "", "plant the bug `name` first")
 }
 
 func (f *runFlags) validate(set *pflag.FlagSet) (err error) {
-	f.file, f.single = set.Arg(0), set.Changed("seed")
-	f.forward = append([]string{"run", f.file}, changedFlags(set)...)
+	f.paths, f.single = set.Args(), set.Changed("seed")
+	f.forward = slices.Concat([]string{"run"}, changedFlags(set), []string{"--"}, f.paths)
 	switch {
 	case f.nth < 1 || set.Changed("seeds") && f.seeds < 1:
 		return errors.New("--seeds and --nth must be at least 1")
@@ -112,32 +121,109 @@ func (f *runFlags) validate(set *pflag.FlagSet) (err error) {
 }
 
 func (f *runFlags) run() int {
-	text, err := textfile.ReadFile(f.file, maxScenarioBytes)
-	if err != nil {
+	files, scenarios, err := readScenarios(f.paths)
+	switch {
+	case err != nil:
 		return cannotRun(err)
-	}
-	s, err := scenario.Parse(f.file, string(text))
-	if err != nil {
-		return cannotRun(err)
-	}
-	if f.mutant.Name != planted {
+	case len(files) > 1 && f.report != "":
+		return usageError("narad-sim run", errors.New("--report draws one scenario, but there are several"))
+	case f.mutant.Name != planted:
 		return runMutated(f.mutant, f.forward)
 	}
 
+	start, suite := time.Now(), junitSuite{Name: "narad-sim run"}
+	var all verdict
+	for i := 0; i < len(files) && !all.interrupted; i++ {
+		f.file = files[i]
+		if len(files) > 1 {
+			fmt.Printf("==> %s\n", f.file)
+		}
+		v, failure, err := f.play(scenarios[i])
+		switch {
+		case err != nil && len(files) == 1:
+			return cannotRun(err)
+		case err != nil: // it must not hide the verdicts of the others
+			cannotRun(err)
+			v.fail("", "it cannot be played")
+			failure = &junitFailure{"it cannot be played", err.Error()}
+		}
+		suite.add("narad-sim.scenarios", filepath.ToSlash(f.file), failure)
+		if len(files) == 1 {
+			all = v
+			break
+		}
+		v.write(os.Stdout)
+		fmt.Println()
+		all.what, all.interrupted = english.Plural(i+1, "scenario", ""), v.interrupted
+		if failure != nil {
+			all.fail(v.next, f.file)
+		}
+	}
+
+	all.took, all.missed = time.Since(start), planted != ""
+	if suite.Time = all.took.Seconds(); f.junit != "" {
+		if err := suite.write(f.junit, commit()); err != nil {
+			return cannotRun(err)
+		}
+	}
+	return all.write(os.Stdout)
+}
+
+// readScenarios parses the given files, and the *.txt files below the given directories. Each
+// directory must have one, or a misspelled name would pass.
+func readScenarios(paths []string) (files []string, all []*scenario.Scenario, err error) {
+	for _, root := range paths {
+		if info, err := os.Stat(root); err != nil || !info.IsDir() {
+			files = append(files, root)
+			continue
+		}
+		before := len(files)
+		// The separator makes the walk follow a root that is a symbolic link.
+		err := filepath.WalkDir(root+string(filepath.Separator), func(path string, e fs.DirEntry, err error) error {
+			if err == nil && !e.IsDir() && filepath.Ext(path) == ".txt" {
+				files = append(files, path)
+			}
+			return err
+		})
+		if err != nil {
+			return nil, nil, err
+		}
+		if len(files) == before {
+			return nil, nil, fmt.Errorf("%s has no scenario, which is a file named *.txt", root)
+		}
+	}
+	for _, file := range files {
+		text, err := textfile.ReadFile(file, maxScenarioBytes)
+		if err != nil {
+			return nil, nil, err
+		}
+		s, err := scenario.Parse(file, string(text))
+		if err != nil {
+			return nil, nil, err
+		}
+		all = append(all, s)
+	}
+	return files, all, nil
+}
+
+// play plays one scenario. If that fails, it also returns all that it has printed.
+func (f *runFlags) play(s *scenario.Scenario) (verdict, *junitFailure, error) {
+	var printed strings.Builder
 	start, answer := time.Now(), f.explore
 	if f.single {
 		answer = f.replay
 	}
-	v, err := answer(s)
-	if err != nil {
-		return cannotRun(err)
+	v, err := answer(io.MultiWriter(os.Stdout, &printed), s)
+	v.took = time.Since(start)
+	if len(v.failures) == 0 {
+		return v, nil, err
 	}
-	v.took, v.missed = time.Since(start), planted != ""
-	return v.write(os.Stdout)
+	v.write(&printed)
+	return v, &junitFailure{strings.Join(v.failures, ", "), printed.String()}, err
 }
 
 // explore runs many seeds, and prints the table of their outcomes.
-func (f *runFlags) explore(s *scenario.Scenario) (v verdict, err error) {
+func (f *runFlags) explore(out io.Writer, s *scenario.Scenario) (v verdict, err error) {
 	tuneGC(runtime.GOMAXPROCS(0))
 	ctx, stop := untilInterrupt()
 	defer stop()
@@ -167,13 +253,13 @@ func (f *runFlags) explore(s *scenario.Scenario) (v verdict, err error) {
 	}
 
 	v = verdict{what: english.Plural(len(t.Runs), "run", ""), interrupted: ctx.Err() != nil}
-	t.Write(os.Stdout, func(r *scenario.Run) string {
+	t.Write(out, func(r *scenario.Run) string {
 		if f.explain && r.Err == nil {
 			return f.replayLine(r) + "\n" + causesText(report.Causes(r))
 		}
 		return f.replayLine(r)
 	})
-	fmt.Println()
+	fmt.Fprintln(out)
 	var failed []*scenario.Run
 	for _, found := range t.Findings() {
 		if len(found.Runs) > 0 {
@@ -181,11 +267,11 @@ func (f *runFlags) explore(s *scenario.Scenario) (v verdict, err error) {
 		} else if !v.interrupted {
 			v.fail("", found.Kind)
 		}
-		fmt.Printf("%s: %s\n", found.Kind, found.Detail)
+		fmt.Fprintf(out, "%s: %s\n", found.Kind, found.Detail)
 		failed = append(failed, found.Runs...)
 	}
 	if f.checks {
-		fmt.Print(judgedTables(total, true))
+		fmt.Fprint(out, judgedTables(total, true))
 	}
 	if f.report != "" && len(t.Runs) > 0 {
 		r := append(failed, t.Runs[0])[0]
@@ -195,7 +281,7 @@ func (f *runFlags) explore(s *scenario.Scenario) (v verdict, err error) {
 }
 
 // replay runs one seed, and prints what each step did.
-func (f *runFlags) replay(s *scenario.Scenario) (v verdict, err error) {
+func (f *runFlags) replay(out io.Writer, s *scenario.Scenario) (v verdict, err error) {
 	r := &scenario.Run{Scenario: s, Seed: f.seed, Nth: f.nth}
 	if f.log {
 		o := workload.Playing(r)
@@ -206,19 +292,19 @@ func (f *runFlags) replay(s *scenario.Scenario) (v verdict, err error) {
 	if mistake, ok := errors.AsType[*scenario.Error](r.Err); ok {
 		return v, mistake
 	}
-	fmt.Println(recording.Transcript)
+	fmt.Fprintln(out, recording.Transcript)
 	if r.Err != nil {
-		recording.Explain(os.Stdout)
+		recording.Explain(out)
 	} else if f.explain {
-		fmt.Printf("%s\n\n", causesText(recording.Causes))
+		fmt.Fprintf(out, "%s\n\n", causesText(recording.Causes))
 	}
 	v.what = fmt.Sprint("seed ", f.seed)
 	for _, failure := range r.Failures() {
-		fmt.Printf("%s: %s\n", failure.Kind, failure.Detail)
+		fmt.Fprintf(out, "%s: %s\n", failure.Kind, failure.Detail)
 		v.fail("", failure.Kind)
 	}
 	if f.checks {
-		fmt.Print(judgedTables(recording.Result, true))
+		fmt.Fprint(out, judgedTables(recording.Result, true))
 	}
 	if f.report != "" {
 		err = writeReport(recording, f.report)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/xml"
 	"os"
 	"path/filepath"
 	"testing"
@@ -29,4 +30,26 @@ func TestRunScenario(t *testing.T) {
 			require.Contains(t, string(html), c.drawn)
 		}
 	}
+}
+
+func TestRunDirectory(t *testing.T) {
+	dir, junit := t.TempDir(), filepath.Join(t.TempDir(), "report.xml")
+	run := func() int { return execute([]string{"run", dir, "--seeds=2", "--junit", junit}) }
+	add := func(name, line string) {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("topic t\nproduce t a\ndrain t\n"+line), 0o644))
+	}
+	add("README.md", "no scenario")
+	require.Equal(t, exitUsage, run(), "there is nothing to play")
+	add("b.txt", "expect only a")
+	require.Equal(t, exitOK, run())
+	add("a.txt", "expect nothing")
+	require.Equal(t, exitFailed, run())
+
+	text, err := os.ReadFile(junit)
+	require.NoError(t, err)
+	var suite junitSuite
+	require.NoError(t, xml.Unmarshal(text, &suite))
+	require.Len(t, suite.Cases, 2)
+	require.Contains(t, suite.Cases[0].Failure.Text, "a.txt --seed")
+	require.Nil(t, suite.Cases[1].Failure)
 }

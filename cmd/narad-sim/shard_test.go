@@ -2,15 +2,17 @@ package main
 
 import (
 	"encoding/xml"
-	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"narad/sim/campaign"
+	"narad/sim/model"
 	"narad/sim/workload"
 )
 
@@ -47,20 +49,36 @@ func TestMergeNeedsEveryShard(t *testing.T) {
 	require.Equal(t, exitUsage, merge(dir), "each shard twice")
 }
 
+// A shard that has used up its budget is complete, unlike one that was interrupted.
+func TestBudgetCompletesAShard(t *testing.T) {
+	dir := t.TempDir()
+	args := []string{"--profile", "generated", "--budget", "1ns", "--shard", "1/1", "--out", dir}
+	require.Equal(t, exitOK, execute(args))
+	require.Equal(t, exitOK, execute([]string{"merge", dir}))
+	r, err := readShard(filepath.Join(dir, "shard-1-of-1.json"))
+	require.NoError(t, err)
+	require.Equal(t, 1, r.Seeds)
+	require.Equal(t, commit(), r.Campaign.Commit)
+
+	r.Skipped = 1
+	require.NoError(t, r.writeShard(dir))
+	require.Equal(t, exitFailed, execute([]string{"merge", dir}))
+}
+
 func TestMergeGroupsFailures(t *testing.T) {
-	id, shards := campaignID{Profile: workload.ClusterProfile, First: 1, Seeds: 6}, map[int]*shardFile{}
-	for i, ran := range []int{3, 2} {
-		s := &shardFile{Campaign: id, Shard: shard{i + 1, 2}, Ran: ran}
-		s.record(workload.Result{Seed: uint64(3*i + 1), Profile: id.Profile, Err: errors.New("INV-02: message <7> was lost")})
-		s.record(workload.Result{Seed: uint64(3*i + 2), Profile: id.Profile, Diverged: i == 1})
-		shards[i+1] = s
+	id, shards := campaignID{Profile: workload.ClusterProfile, First: 1, Seeds: 6}, map[int]*results{}
+	for i := range 2 {
+		lost := workload.Result{Seed: uint64(3*i + 1), Profile: id.Profile, Err: model.Violate("INV-02", "message <7> was lost")}
+		diverged := slices.Repeat([]workload.Result{{Seed: 5, Profile: id.Profile}}, i)
+		shards[i+1] = resultsOf(id, campaign.Summary{Seeds: 3, Failures: []workload.Result{lost}, Diverged: diverged})
+		shards[i+1].Shard = shard{i + 1, 2}
 	}
 	all := mergeShards(shards)
 	var out strings.Builder
 	require.Equal(t, exitFailed, all.report(&out))
 	for _, want := range []string{
-		"2 seeds, first 1: INV-02", "replay: go run ./cmd/narad-sim -seed 1 -profile cluster -explain",
-		"1 seed, first 5:", "-first 5 -twice", "shard 2/2 ran 2 of 3 seeds",
+		"2 seeds, first 1: INV-02", "replay: go run ./cmd/narad-sim -seed 1 -explain -profile cluster",
+		"1 seed, first 5:", "-first 5 -twice", "FAIL  6 seeds in",
 	} {
 		require.Contains(t, out.String(), want)
 	}
@@ -73,6 +91,6 @@ func TestMergeGroupsFailures(t *testing.T) {
 		Failures []string `xml:"testcase>failure"`
 	}
 	require.NoError(t, xml.Unmarshal(text, &suite))
-	require.Len(t, suite.Failures, 4)
+	require.Len(t, suite.Failures, 3)
 	require.Contains(t, suite.Failures[0], "message <7> was lost")
 }

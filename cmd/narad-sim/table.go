@@ -9,21 +9,9 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"narad/sim/campaign"
-	"narad/sim/check"
-	"narad/sim/history"
 	"narad/sim/workload"
 )
-
-// summaryLine summarizes a campaign in one line.
-func summaryLine(s campaign.Summary) string {
-	x := s.Total
-	return fmt.Sprintf("%v simulated: %d process crashes, %d power losses, %s messages accepted, %s acked (--tables shows more)\n",
-		s.Simulated.Round(time.Second), x.Stats.ProcessCrashes, x.Stats.PowerLosses,
-		humanize.Comma(int64(x.Accepted)), humanize.Comma(int64(x.Acked)))
-}
 
 // table formats a campaign's statistics.
 func table(s campaign.Summary, c campaign.Campaign) string {
@@ -34,7 +22,7 @@ func table(s campaign.Summary, c campaign.Campaign) string {
 	}
 	x := s.Total
 
-	row("seeds", "%d (%d to %d), profile %s", s.Seeds, c.First, c.First+uint64(c.Seeds)-1, c.Profile)
+	row("seeds", "%d from %d on, profile %s", s.Seeds, c.First, c.Profile)
 	if c.Sample {
 		row("", "%d of them sample the other profiles", c.Runs()-c.Seeds)
 	}
@@ -105,60 +93,4 @@ func workers(c campaign.Campaign) int {
 		return c.Workers
 	}
 	return runtime.GOMAXPROCS(0)
-}
-
-// campaignJSON is the JSON form of a summary.
-type campaignJSON struct {
-	Seeds    int                      `json:"seeds"`
-	Failures []failureJSON            `json:"failures"`
-	Diverged []uint64                 `json:"diverged,omitempty"`
-	RealS    float64                  `json:"real_seconds"`
-	SimS     float64                  `json:"simulated_seconds"`
-	Steps    int64                    `json:"steps"`
-	Crashes  int                      `json:"process_crashes"`
-	Power    int                      `json:"power_losses"`
-	Recovery int                      `json:"crashes_in_recovery"`
-	Torn     int                      `json:"torn_writes"`
-	Accepted int                      `json:"accepted"`
-	Acked    int                      `json:"acked"`
-	Causes   map[string]int           `json:"redeliveries"`
-	Goals    map[string]int           `json:"goals"`
-	Promises map[string]history.Count `json:"promises"`
-	Checks   []check.Count            `json:"checks"`
-	Waivers  []countedWaiver          `json:"waivers"`
-}
-
-type failureJSON struct {
-	Seed    uint64           `json:"seed"`
-	Profile workload.Profile `json:"profile"`
-	Error   string           `json:"error"`
-}
-
-func summaryJSON(s campaign.Summary) campaignJSON {
-	x := s.Total
-	r := campaignJSON{
-		Seeds:    s.Seeds,
-		Failures: []failureJSON{}, // encoded as [], not null
-		RealS:    s.Real.Seconds(),
-		SimS:     s.Simulated.Seconds(),
-		Steps:    x.Stats.Steps,
-		Crashes:  x.Stats.ProcessCrashes,
-		Power:    x.Stats.PowerLosses,
-		Recovery: x.RecoveryCrashes,
-		Torn:     x.Stats.Losses.TornWrites,
-		Accepted: x.Accepted,
-		Acked:    x.Acked,
-		Causes:   x.Causes,
-		Goals:    x.Goals,
-		Promises: promisesByName(x.Promises),
-		Checks:   slices.Collect(x.Checks.All()),
-		Waivers:  countedWaivers(x),
-	}
-	for _, d := range s.Diverged {
-		r.Diverged = append(r.Diverged, d.Seed)
-	}
-	for _, f := range s.Failures {
-		r.Failures = append(r.Failures, failureJSON{f.Seed, f.Profile, f.Err.Error()})
-	}
-	return r
 }

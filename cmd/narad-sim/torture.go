@@ -230,7 +230,8 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 
 	var kinds []string
 	for _, text := range r.Violations {
-		kinds = append(kinds, kindOf(errors.New(text)))
+		rule, _, _ := strings.Cut(text, ":")
+		kinds = append(kinds, shorten(rule, 60))
 	}
 	v.failures = tally(kinds, "place")
 	if r.Undecided > 0 {

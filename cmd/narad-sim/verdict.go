@@ -1,13 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"maps"
 	"os"
 	"os/signal"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -61,16 +61,10 @@ func (v verdict) write(to io.Writer) int {
 	return exitOK
 }
 
-// rule matches a requirement ID.
-var rule = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LIM|LOG|PUMP|RCL|REC|REP|RTY|WAL|Q)-\d+\b`)
-
-// kindOf returns the ID of the violated requirement, or else an abbreviation of the error.
+// kindOf returns the broken rule, or else a few words about the failure.
 func kindOf(err error) string {
-	if id := rule.FindString(err.Error()); id != "" {
-		return id
-	}
-	kind, _, _ := strings.Cut(campaign.Fingerprint(err), ":")
-	return shorten(kind, 60)
+	cause := campaign.CauseOf(err)
+	return cmp.Or(cause.Rule, shorten(cause.Group, 80))
 }
 
 // tally counts failures by kind: "INV-02 in 3 seeds".
@@ -114,45 +108,12 @@ func cannotRun(err error) int {
 	return exitUsage
 }
 
-// campaignVerdict summarizes a campaign. missed lists the required goals that it did not reach.
-func campaignVerdict(s campaign.Summary, c campaign.Campaign, missed []string) verdict {
-	s.Seeds += c.Earlier()
-	v := verdict{what: english.Plural(s.Seeds, "seed", ""), took: s.Real, interrupted: s.Stopped}
-	if s.Seeds < c.Runs() {
-		v.what = fmt.Sprintf("%d of %d seeds", s.Seeds, c.Runs())
-	}
-
-	if n := len(s.Failures); n > 0 {
-		kinds := make([]string, n)
-		for i, f := range s.Failures {
-			kinds[i] = kindOf(f.Err)
-		}
-		first := s.Failures[0]
-		v.fail(reproduce(first.Seed, first.Profile)+" -explain", tally(kinds, "seed")...)
-	}
-	if n := len(s.Diverged); n > 0 {
-		first := s.Diverged[0]
-		again := fmt.Sprintf("-seeds 1 -first %d -twice", first.Seed)
-		text := "nondeterminism in " + english.Plural(n, "seed", "")
-		v.fail(reproduceIn(again, first.Profile), text)
-	}
-	if n := len(s.Undecided); n > 0 {
-		first := s.Undecided[0]
-		text := "history check timed out in " + english.Plural(n, "seed", "")
-		v.fail(reproduce(first.Seed, first.Profile), text)
-	}
-	if len(missed) > 0 {
-		again := fmt.Sprintf("-first %d -seeds %d -tables", c.First, c.Seeds)
-		text := english.Plural(len(missed), "goal", "") + " never reached: " + strings.Join(missed, ", ")
-		v.fail(reproduceIn(again, c.Profile), text)
-	}
-	return v
-}
+const undecided = "history check timed out"
 
 // failIfUndecided fails a single run in which a history check timed out, as a campaign would.
 func (v *verdict) failIfUndecided(r workload.Result) {
 	if r.UnknownHistories > 0 {
-		v.fail("", "history check timed out")
+		v.fail("", undecided)
 	}
 }
 

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"errors"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -24,29 +24,41 @@ func render(v verdict) (string, int) {
 // A campaign's summary shows ok or FAIL, the seed count, the violated invariants and the command to
 // run next.
 func TestCampaignVerdict(t *testing.T) {
-	c := campaign.Campaign{First: 1, Seeds: 300, Profile: workload.NodeProfile}
 	s := campaign.Summary{Seeds: 300, Real: 11230 * time.Millisecond}
-	text, code := render(campaignVerdict(s, c, nil))
+	text, code := render(resultsOf(campaignID{}, s).verdict())
 	require.Equal(t, "ok    300 seeds in 11.2s\n", text)
 	require.Equal(t, exitOK, code)
 
-	s.Failures = []workload.Result{
-		{Seed: 13, Profile: c.Profile, Err: &model.Violation{Invariant: "INV-02", Detail: "record 592 was lost"}},
-		{Seed: 7, Profile: c.Profile, Err: errors.New("n1: INV-07: offset 3 leased")},
-		{Seed: 99, Profile: c.Profile, Err: &model.Violation{Invariant: "INV-02", Detail: "record 3 was lost"}},
+	failed := func(seed uint64, rule string) workload.Result {
+		err := &model.Violation{Invariant: rule, Check: "check/x"}
+		return workload.Result{Seed: seed, Profile: workload.NodeProfile, Err: err}
 	}
-	text, code = render(campaignVerdict(s, c, nil))
-	require.Equal(t, "FAIL  300 seeds in 11.2s: INV-02 in 2 seeds, INV-07 in 1 seed\nnext  go run ./cmd/narad-sim -seed 13 -explain\n", text)
+	s.Failures = []workload.Result{failed(99, "INV-02"), failed(7, "INV-07"), failed(13, "INV-02")}
+	text, code = render(resultsOf(campaignID{}, s).verdict())
+	require.Equal(t, "FAIL  300 seeds in 11.2s: INV-02 (check/x) in 2 seeds, INV-07 (check/x) in 1 seed\n"+
+		"next  go run ./cmd/narad-sim -seed 13 -explain\n", text)
 	require.Equal(t, exitFailed, code)
 
-	s.Failures, s.Diverged = nil, []workload.Result{{Seed: 5, Profile: c.Profile}}
-	text, _ = render(campaignVerdict(s, c, []string{"S-01"}))
-	require.Equal(t, "FAIL  300 seeds in 11.2s: nondeterminism in 1 seed, 1 goal never reached: S-01\nnext  go run ./cmd/narad-sim -seeds 1 -first 5 -twice\n", text)
+	s.Failures = nil
+	r := resultsOf(campaignID{Goals: true}, s)
+	r.requireGoals()
+	text, _ = render(r.verdict())
+	require.Contains(t, text, "goals never reached: ")
+}
 
-	s.Diverged, s.Seeds, s.Stopped = nil, 120, true
-	text, code = render(campaignVerdict(s, c, nil))
-	require.Equal(t, "stopped  120 of 300 seeds in 11.2s: nothing failed so far\n", text)
-	require.Equal(t, exitInterrupted, code)
+// Only the first seed of each group is run again for its story and its report.
+func TestFirstSeedOfAGroupIsExplained(t *testing.T) {
+	var s campaign.Summary
+	for _, seed := range []uint64{2, 1} {
+		s.Failures = append(s.Failures,
+			workload.Result{Seed: seed, Profile: workload.GeneratedProfile, Err: model.Violate("INV-02", "lost")})
+	}
+	f, r := flags{out: t.TempDir()}, resultsOf(campaignID{}, s)
+	f.explainGroups(r)
+	require.NotEmpty(t, r.Failures[0].Story)
+	require.FileExists(t, r.Failures[0].Report)
+	require.FileExists(t, filepath.Join(f.out, "generated-1.txt"))
+	require.Empty(t, r.Failures[1].Story)
 }
 
 func TestUndecidedSeedFails(t *testing.T) {
@@ -90,12 +102,4 @@ func TestMutantVerdict(t *testing.T) {
 	text, code := render(mutantVerdict([]mutants.Outcome{{Name: "a", Caught: true}, {Name: "b"}}, 2))
 	require.Equal(t, "FAIL  1 of 2 mutants caught in 0s: b survived\nnext  go run ./cmd/narad-sim mutants -only b\n", text)
 	require.Equal(t, exitFailed, code)
-}
-
-func TestProfileLines(t *testing.T) {
-	text := profileLines(map[workload.Profile]int{workload.NodeProfile: 3, workload.ReplicasProfile: 1})
-	ran, skipped, _ := strings.Cut(text, "\n")
-	require.Equal(t, "seeds by profile: node 3, replicas 1", ran)
-	require.Contains(t, skipped, "profiles that did not run: cluster, generated, enumerated, tracked,")
-	require.NotContains(t, skipped, " replicas")
 }

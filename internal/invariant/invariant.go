@@ -35,7 +35,13 @@ func Check(ok bool, what string) {
 // fail is separate so that Check is inlined as a single branch.
 //
 //go:noinline
-func fail(what string) { panic("invariant violated: " + what) }
+func fail(what string) { panic(Violation(what)) }
+
+// Violation is the value with which [Check] panics. It states the invariant.
+type Violation string
+
+// Error implements error.
+func (v Violation) Error() string { return "invariant violated: " + string(v) }
 
 // itemsPerCall is how many items of a structure an [Audit] verifies per call, on average.
 const itemsPerCall = 4

@@ -8,7 +8,7 @@ import (
 
 func TestCheck(t *testing.T) {
 	Check(true, "a: b")
-	require.PanicsWithValue(t, "invariant violated: a: b", func() { Check(false, "a: b") })
+	require.PanicsWithError(t, "invariant violated: a: b", func() { Check(false, "a: b") })
 }
 
 func TestAuditIsAmortized(t *testing.T) {

@@ -18,6 +18,9 @@ type Campaign struct {
 	First   uint64 // the first seed
 	Seeds   int    // number of consecutive seeds
 	Workers int    // seeds to run in parallel; default: GOMAXPROCS
+	// Budget is the real time after which no seed is started, except the first. 0 is no limit.
+	Budget time.Duration
+	Mute   []string // see [workload.Options]
 	// Sample adds a few seeds of every other profile.
 	Sample   bool
 	Twice    bool            // run every seed twice and compare the trace hashes
@@ -31,6 +34,8 @@ type Campaign struct {
 	// change to the code redraws what the seeds do, so a fixed set misses a rare goal now and then.
 	// It may be nil.
 	Covered func(reached map[string]int) bool
+
+	deadline time.Time // zero without a budget
 }
 
 const (
@@ -42,12 +47,12 @@ const (
 
 // Summary holds a campaign's totals. Real is wall-clock time; Simulated is summed over all runs.
 type Summary struct {
-	Seeds    int
-	Extra    int                      // those of Seeds that were added to reach the goals
-	Profiles map[workload.Profile]int // the seeds by profile
-	Stopped  bool                     // Campaign.Stop was closed before all seeds had run
-	Failures []workload.Result
-	Diverged []workload.Result // runs whose repetition differed
+	Seeds     int
+	Extra     int  // those of Seeds that were added to reach the goals
+	OutOfTime bool // the budget has ended the campaign
+	Stopped   bool // Campaign.Stop was closed before all seeds had run
+	Failures  []workload.Result
+	Diverged  []workload.Result // runs whose repetition differed
 	// Undecided holds the runs in which a linearizability check timed out. They have not passed.
 	Undecided []workload.Result
 	Real      time.Duration
@@ -63,6 +68,13 @@ type Summary struct {
 	lengths             []time.Duration // simulated duration of each run
 	shortSim, shortReal time.Duration   // totals for runs shorter than an hour
 }
+
+// Options returns the options with which the campaign runs a seed.
+func (c Campaign) Options(p workload.Profile, seed uint64) workload.Options {
+	return workload.Options{Profile: p, Seed: seed, Mute: c.Mute}
+}
+
+func (c Campaign) isOutOfTime() bool { return !c.deadline.IsZero() && time.Now().After(c.deadline) }
 
 // Median returns the median simulated duration of a run.
 func (s *Summary) Median() time.Duration {
@@ -87,11 +99,14 @@ func (s *Summary) ShortRatio() float64 {
 func (c Campaign) Run(each func(workload.Result)) Summary {
 	start := time.Now()
 	s := newSummary()
+	if c.Budget > 0 {
+		c.deadline = start.Add(c.Budget)
+	}
 	c.collect(&s, each)
 
 	limit := maxExtension * c.Seeds
 	for c.Covered != nil && s.Extra < limit {
-		if s.Stopped || len(s.Failures) > 0 || c.Covered(s.Total.Goals) {
+		if s.Stopped || c.isOutOfTime() || len(s.Failures) > 0 || c.Covered(s.Total.Goals) {
 			break
 		}
 		round := c
@@ -101,7 +116,7 @@ func (c Campaign) Run(each func(workload.Result)) Summary {
 		round.collect(&s, each)
 		s.Extra += round.Seeds
 	}
-	s.Real = time.Since(start)
+	s.Real, s.OutOfTime = time.Since(start), !s.Stopped && c.isOutOfTime()
 	return s
 }
 
@@ -133,11 +148,11 @@ func (c Campaign) startWorkers() <-chan workload.Result {
 	work := func() {
 		for {
 			i := int(claimed.Add(1) - 1)
-			givenUp := c.FailFast && failed.Load()
+			givenUp := c.FailFast && failed.Load() || i > 0 && c.isOutOfTime()
 			if i >= c.Seeds+len(sample) || givenUp {
 				return
 			}
-			run := workload.Options{Profile: c.Profile, Seed: c.First + uint64(i)}
+			run := c.Options(c.Profile, c.First+uint64(i))
 			if i >= c.Seeds {
 				run = sample[i-c.Seeds]
 			} else if c.Passed[run.Seed] {
@@ -174,9 +189,8 @@ func (c Campaign) startWorkers() <-chan workload.Result {
 // newSummary returns an empty Summary, with the maps that add writes to.
 func newSummary() Summary {
 	return Summary{
-		Profiles: map[workload.Profile]int{},
-		Pairs:    map[workload.Pair]int{},
-		Faults:   map[string]map[string]int{},
+		Pairs:  map[workload.Pair]int{},
+		Faults: map[string]map[string]int{},
 		Total: workload.Result{
 			Goals:   map[string]int{},
 			Causes:  map[string]int{},
@@ -226,7 +240,7 @@ func (c Campaign) sample() (runs []workload.Options) {
 			continue
 		}
 		for i := range max(sampleSeeds[p], 1) {
-			runs = append(runs, workload.Options{Profile: p, Seed: c.First + i})
+			runs = append(runs, c.Options(p, c.First+i))
 		}
 	}
 	return runs
@@ -250,7 +264,6 @@ func timed(o workload.Options) workload.Result {
 
 func (s *Summary) add(r workload.Result) {
 	s.Seeds++
-	s.Profiles[r.Profile]++
 	s.Simulated += r.Simulated
 	s.lengths = append(s.lengths, r.Simulated)
 	if r.Simulated < time.Hour {
@@ -293,7 +306,10 @@ func (s *Summary) addFaults(r workload.Result) {
 
 // sum adds the counters of r to t.
 func sum(t *workload.Result, r workload.Result) {
+	t.Hash ^= r.Hash
+	t.Simulated += r.Simulated
 	t.Stats.Steps += r.Stats.Steps
+	t.Stats.WallJumps += r.Stats.WallJumps
 	t.Stats.Switches += r.Stats.Switches
 	t.Stats.Boots += r.Stats.Boots
 	t.Stats.ProcessCrashes += r.Stats.ProcessCrashes

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/invariant"
 	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/model"
@@ -78,23 +79,20 @@ func TestNonBindingLimits(t *testing.T) {
 	}
 }
 
-// Invariant IDs and wording distinguish failures; numbers and locations do not.
+// The rule and the check distinguish violations. Numbers distinguish no failures.
 func TestFingerprint(t *testing.T) {
-	wrap := func(err error) error { return fmt.Errorf("n1 topic0/3: %w", err) }
 	same := func(a, b error) { require.Equal(t, Fingerprint(a), Fingerprint(b)) }
 	other := func(a, b error) { require.NotEqual(t, Fingerprint(a), Fingerprint(b)) }
-	a := wrap(model.Violate("INV-07", "after the ack of %d the frontier is %d", 5, -1))
-	same(a, model.Violate("INV-07", "after the ack of %d the frontier is %d", 77, 12))
-	other(a, model.Violate("INV-06", "after the ack of %d the frontier is %d", 5, -1))
-	other(a, model.Violate("INV-07", "offset %d leased after it was settled", 5))
-	same(model.Violate("INV-02", "stored at [{n1 {topic0 3} 5}], for 1m2.5s"), model.Violate("INV-02", "stored at [], for 3ms"))
-	same(model.Violate("INV-02", "left: n1 topic0/1: 3 records; n1 topic1/0: more"), model.Violate("INV-02", "left: n1 topic1/0: 8 records"))
+	a := fmt.Errorf("n1: %w", model.Violate("INV-07", "offset %d is wrong", model.Offset(5)))
+	same(a, model.Violate("INV-07", "offset %d is missing", 77))
+	other(a, model.Violate("INV-06", "offset %d is wrong", 5))
+	other(a, &model.Violation{Invariant: "INV-07", Check: "check/other"})
+	require.Equal(t, []int64{5}, CauseOf(a).Subject.Offsets)
 	same(&sim.PanicError{Value: "index 3 out of 2", Task: "a"}, &sim.PanicError{Value: "index 7 out of 5", Task: "b"})
 	same(fmt.Errorf("%w at 3s: tasks", sim.ErrTime), fmt.Errorf("%w at 9s", sim.ErrTime))
-	same(model.Violate("REP-04", "{topic0 ab12 0 5} was undone"), model.Violate("REP-04", "{kid1  2 7} was undone"))
+	require.Equal(t, Assertion, CauseOf(&sim.PanicError{Value: invariant.Violation("wal: x")}).Kind)
 	require.Empty(t, Fingerprint(nil))
 	require.Equal(t, "deadlock", Fingerprint(&sim.DeadlockError{}))
-	require.Equal(t, "INV-09: the ack of offset N came back, it was N older", Fingerprint(model.Violate("INV-09", "the ack of offset 3 came back, it was 41.6ms older")))
 }
 
 func TestReadCaseRejectsInvalidPlans(t *testing.T) {
@@ -154,5 +152,5 @@ func TestShrinkSurvivesBrokenCandidates(t *testing.T) {
 	cancel()
 	same, _, err := shrinkWith(interrupted, Case{}, shrink.Options{}, run)
 	require.NoError(t, err)
-	require.Equal(t, "INV-00: planted", same.Fingerprint)
+	require.Equal(t, "INV-00 (campaign/shrink_test)", same.Fingerprint)
 }

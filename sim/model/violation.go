@@ -25,13 +25,13 @@ func (v *Violation) Error() string { return v.Invariant + ": " + v.Detail }
 
 // Subject is what a violation is about. A report tells its story. Any field may be empty.
 type Subject struct {
-	Node     string
-	Key      base.Key // Topic is "" unless the violation is about one partition
-	Offsets  []int64  // of that partition
-	Records  []uint64 // of the node's WAL
-	Messages []int
-	Files    []string // relative to the root of the node's disk
-	Group    int      // a Raft group, counting from 1
+	Node     string   `json:"node,omitzero"`
+	Key      base.Key `json:"key,omitzero"`     // Topic is "" unless the violation is about one partition
+	Offsets  []int64  `json:"offsets,omitzero"` // of that partition
+	Records  []uint64 `json:"records,omitzero"` // of the node's WAL
+	Messages []int    `json:"messages,omitzero"`
+	Files    []string `json:"files,omitzero"` // relative to the root of the node's disk
+	Group    int      `json:"group,omitzero"` // a Raft group, counting from 1
 }
 
 // Named is an argument of [Violate] that is part of the violation's subject.

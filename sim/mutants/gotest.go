@@ -9,9 +9,9 @@ import (
 )
 
 // Hunt tries to catch the bug with the tests that the mutant names, or else with [Mutant.Run].
-func (m Mutant) Hunt(root string, seeds int, first uint64) (Outcome, error) {
+func (m Mutant) Hunt(root string, seeds int, first uint64, extra ...string) (Outcome, error) {
 	if len(m.Tests) == 0 {
-		return m.Run(root, seeds, first)
+		return m.Run(root, seeds, first, extra...)
 	}
 	return m.runTests(root)
 }

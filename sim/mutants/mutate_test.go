@@ -90,7 +90,7 @@ func TestLarge(t *testing.T) {
 func TestWithoutACheck(t *testing.T) { steps(2) }
 `
 
-// fixtureSimulator imitates the output of "narad-sim -quiet -seed N -profile P".
+// fixtureSimulator imitates the output of "narad-sim -json -seeds 1 -first N -profile P".
 const fixtureSimulator = `package main
 
 import (
@@ -102,24 +102,23 @@ import (
 )
 
 func main() {
-	seed, _ := strconv.Atoi(os.Args[3])
-	if os.Args[5] != "node" {
+	seed, _ := strconv.Atoi(os.Args[5])
+	if os.Args[7] != "node" {
 		fmt.Println("unknown profile")
 		os.Exit(2)
 	}
 	l := wal.Log{Open: map[int]bool{seed: true}}
 	err := l.Append(seed)
-	fmt.Printf("seed %d, hash %x, \n", seed, l.Steps)
+	failure := ""
 	switch {
 	case l.Synced == 0:
-		err = fmt.Errorf("INV-01 lost")
+		failure = "{\"kind\":\"violation\",\"rule\":\"INV-01\"}"
 	case len(l.Open) > 0 || seed == 4:
-		err = fmt.Errorf("still open")
+		failure = "{\"kind\":\"error\",\"error\":\"still open\"}"
+	case err != nil:
+		failure = "{\"kind\":\"error\"}"
 	}
-	if err != nil {
-		fmt.Printf("FAIL  seed %d in 0s: %v\n", seed, err)
-		os.Exit(1)
-	}
+	fmt.Printf("{\"hash\":\"%x\",\"failures\":[%s]}", l.Steps, failure)
 }
 `
 
@@ -188,19 +187,19 @@ func TestAutomaticMutants(t *testing.T) {
 	require.Equal(t, map[string]string{
 		"if err != nil":             "error undecided",
 		"call l.sync()":             "call caught by INV-01 in node seed 1",
-		"call delete(l.Open, seed)": "call caught by check in node seed 1",
+		"call delete(l.Open, seed)": "call caught by error in node seed 1",
 		"&& p != nil":               "condition caught by panic in node seed 1",
 		"&& *p > 0":                 "condition unreached",
 		"if n == 3":                 "condition caught by hang in node seed 1",
 		"|| seed == 2":              "condition survived 1 of 1 runs, 1 diverged",
 		"|| seed > 100":             "condition undecided",
 		"case seed == 2":            "branch survived 1 of 1 runs, 0 diverged",
-		"if seed == 3":              "condition caught by check in node seed 3",
+		"if seed == 3":              "condition caught by error in node seed 3",
 		"if seed == 3 #2":           "condition undecided",
 	}, verdicts)
 
 	_, err = r.Survey(t.Context(), Run{Profile: "misspelled", Seed: 1})
-	require.ErrorContains(t, err, "gave no verdict", "a usage error is not a catch")
+	require.ErrorContains(t, err, "gave no summary", "a usage error is not a catch")
 
 	t.Run("saved results", func(t *testing.T) {
 		again, err := source.Build(out, nodeRuns)
@@ -310,22 +309,6 @@ func TestScheduleSharesTheBudget(t *testing.T) {
 		order += run.Profile[:1]
 	}
 	require.Equal(t, "cnnncc", order)
-}
-
-func TestClassify(t *testing.T) {
-	const failed = "FAIL  seed 1 in 0s: "
-	for out, want := range map[string]string{
-		failed + "sim: task a panicked: invariant violated: wal: x": byAssertion,
-		failed + "sim: task a panicked: index out of range":         byPanic,
-		failed + "sim: step limit reached":                          byHang,
-		"sim: blocked for real for more than 10s":                   byHang,
-		"fatal error: out of memory":                                byPanic,
-		"--- FAIL: TestSystem (1s)\n    a_test.go:1: INV-02 lost":   "INV-02",
-		"probe: permission denied":                                  "",
-	} {
-		by, _ := classify(out)
-		require.Equal(t, want, by, out)
-	}
 }
 
 func TestInstrumentedPackagesExist(t *testing.T) {

@@ -2,6 +2,7 @@ package mutants
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,6 +22,8 @@ type Outcome struct {
 	Caught bool   `json:"caught"`
 	// By names what caught the mutant: a requirement's ID, a test, or a kind of crash.
 	By string `json:"by,omitempty"`
+	// Check names the simulator's check that noticed, such as "check/durable", if one did.
+	Check string `json:"check,omitempty"`
 	// Expected reports whether the patch's header lists By. A mutant that another check caught may
 	// not plant the bug that its header describes.
 	Expected bool `json:"expected"`
@@ -36,17 +39,53 @@ type Outcome struct {
 	Files []string `json:"files"`
 }
 
-// report is the part of narad-sim's JSON summary that this package reads.
-type report struct {
-	Seeds    int `json:"seeds"`
-	Failures []struct {
-		Seed  uint64 `json:"seed"`
-		Error string `json:"error"`
-	} `json:"failures"`
+// Catcher returns what caught the mutant, with the name of the check if there is one.
+func (o Outcome) Catcher() string {
+	if o.Check == "" {
+		return o.By
+	}
+	return o.By + " (" + o.Check + ")"
 }
 
-// requirementID matches the ID of the violated requirement in a checker's error.
-var requirementID = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LIM|LOG|MSG|PAU|PUMP|RCL|REC|REP|RTY|SQS|WAL|Q)-\d+\b`)
+// The kinds of failure that this package tells apart, as narad-sim's JSON summary names them.
+const (
+	byAssertion = "assertion"
+	byHang      = "hang"
+	byPanic     = "panic"
+	// A busy machine can leave a history undecided, so that says nothing about a mutant or a seed.
+	byUndecided = "undecided"
+)
+
+// summary is the part of narad-sim's JSON summary that this package reads.
+type summary struct {
+	Seeds    int
+	Hash     string
+	Failures []failure
+}
+
+type failure struct {
+	Seed                     uint64
+	Kind, Rule, Check, Error string
+}
+
+// by returns the broken rule, or else the kind of the failure.
+func (f failure) by() string { return cmp.Or(f.Rule, f.Kind) }
+
+// readSummary reads the output of "narad-sim -json". The exit status cannot tell a catch from a
+// mistake, because a panic and a usage error both exit with 2.
+func readSummary(stdout, stderr []byte) (s summary, err error) {
+	if json.Unmarshal(stdout, &s) == nil {
+		s.Failures = slices.DeleteFunc(s.Failures, func(f failure) bool { return f.Kind == byUndecided })
+		return s, nil
+	}
+	// A panic, a fatal error and the watchdog all print stacks. Anything else, such as a
+	// misspelled profile, says nothing about the mutant.
+	reason := firstLine(string(stderr))
+	if !stackHeader.Match(stderr) {
+		return s, fmt.Errorf("narad-sim gave no summary: %s", reason)
+	}
+	return summary{Failures: []failure{{Kind: byPanic, Error: reason}}}, nil
+}
 
 // stackHeader matches the first line of a goroutine's stack trace.
 var stackHeader = regexp.MustCompile(`(?m)^goroutine \d+ `)
@@ -89,48 +128,15 @@ func (o *Outcome) simulate(m Mutant, sim *exec.Cmd) error {
 	if failedToRun(runErr) {
 		return runErr
 	}
-
-	// The exit status cannot tell a catch from a mistake: a panic and a usage error both exit
-	// with 2. So the verdict comes from the output.
-	var r report
-	if err := json.Unmarshal(stdout.Bytes(), &r); err == nil {
-		o.recordReport(m, r)
-		return nil
+	s, err := readSummary(stdout.Bytes(), stderr.Bytes())
+	if o.Seeds = s.Seeds; len(s.Failures) == 0 {
+		return err
 	}
-
-	// A panic, a fatal error and the watchdog all print stacks. Anything else, such as a
-	// misspelled profile, says nothing about the mutant.
-	reason := firstLine(stderr.String())
-	if !stackHeader.Match(stderr.Bytes()) {
-		return fmt.Errorf("narad-sim gave no report (%v): %s", runErr, reason)
-	}
-	o.Caught = true
-	o.By = "crash of the simulator"
-	o.Error = reason
-	return nil
-}
-
-// recordReport records the first failure in a simulator's report, if there is one.
-func (o *Outcome) recordReport(m Mutant, r report) {
-	o.Seeds = r.Seeds
-	if len(r.Failures) == 0 {
-		return
-	}
-
-	failure := r.Failures[0]
-	o.Caught = true
-	o.Seed = failure.Seed
-	o.Error = firstLine(failure.Error)
-	o.By = requirementID.FindString(failure.Error)
-	if o.By == "" {
-		o.By = "an unnumbered check, a panic or a hang"
-	}
-	o.Expected = slices.Contains(m.Expect, o.By)
+	f := s.Failures[0]
+	o.Caught, o.Seed, o.By, o.Check, o.Error = true, f.Seed, f.by(), f.Check, firstLine(f.Error)
 	// An assertion stops a bug at its source, before the check that the header names can see it.
-	if strings.Contains(o.Error, "invariant violated: ") {
-		o.By = "an assertion"
-		o.Expected = true
-	}
+	o.Expected = slices.Contains(m.Expect, o.By) || f.Kind == byAssertion
+	return nil
 }
 
 // failedToRun reports whether err, from running a command, is anything but its exit status.

@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -327,7 +326,7 @@ func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Du
 	limited, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
 	seed := fmt.Sprint(key.Seed)
-	args := []string{"-quiet", "-seed", seed, "-profile", key.Profile}
+	args := []string{"-json", "-seeds", "1", "-first", seed, "-profile", key.Profile}
 	dir := work
 	switch p {
 	case r.system:
@@ -345,7 +344,9 @@ func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Du
 		"GOMAXPROCS=1", "GOGC=400", "GOMEMLIMIT=2GiB", "GODEBUG=asyncpreemptoff=1",
 		"RAPID_NOFAILFILE=1", "RAPID_SHRINKTIME=0s", "RAPID_SEED=1",
 		fmt.Sprintf("NARAD_PROBE=%d %.0f %q", dropped, math.Ceil(cpu.Seconds()), marksFile))
-	out, err := cmd.CombinedOutput()
+	var stdout, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	err = cmd.Run()
 	t.CPU = cpuSeconds(cmd)
 	// The kernel enforces the limit by sampling, so the reported time can fall short of it.
 	outOfTime := t.CPU >= cpu.Seconds()/2 || limited.Err() != nil
@@ -356,17 +357,16 @@ func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Du
 		return t, err
 	case !cmd.ProcessState.Exited() && outOfTime:
 		t.By, t.Error = byHang, fmt.Sprintf("killed after %.1f CPU seconds", t.CPU)
-	case undecidedLine.Match(out):
-		// A busy machine can cause this, so it neither catches a mutant nor disqualifies a seed.
-	case err != nil && p == r.tests:
-		t.By, t.Error = byCheck, cmp.Or(firstLine(string(out)), err.Error())
-	case err != nil:
-		if t.By, t.Error = classify(string(out)); t.By == "" {
-			return t, fmt.Errorf("%v gave no verdict (%w): %s", key.Run, err, firstLine(string(out)))
+	case p != r.simulator && err != nil:
+		t.By, t.Error = byTest, cmp.Or(firstLine(stdout.String()+stderr.String()), err.Error())
+	case p == r.simulator:
+		s, err := readSummary(stdout.Bytes(), stderr.Bytes())
+		if err != nil {
+			return t, fmt.Errorf("%v: %w", key.Run, err)
 		}
-	}
-	if match := traceHash.FindSubmatch(out); match != nil {
-		t.Trace = string(match[1])
+		if t.Trace = s.Hash; len(s.Failures) > 0 {
+			t.By, t.Error = s.Failures[0].by(), firstLine(s.Failures[0].Error)
+		}
 	}
 	if marksFile != "" {
 		if t.Marks, err = readMarks(marksFile); err != nil {
@@ -391,38 +391,5 @@ func readMarks(file string) (string, error) {
 	return string(marks), err
 }
 
-// What catches a mutant, other than a numbered requirement.
-const (
-	byAssertion = "assertion"
-	byHang      = "hang"
-	byPanic     = "panic"
-	byCheck     = "check"
-)
-
-var (
-	traceHash = regexp.MustCompile(`(?m)^seed \d+, hash (\w+),`)
-	// failureLine matches the reason that the simulator, a test or the runtime gives for a failure.
-	failureLine = regexp.MustCompile(`(?m)^FAIL  seed \d+ in \S+ (.*)|^--- FAIL: .*\n\s*(.*)|` +
-		`^((?:panic|fatal error): .*|sim: blocked for real.*)`)
-	undecidedLine = regexp.MustCompile(`(?m)^FAIL  seed \d+ in \S+ history check timed out$`)
-	hangText      = regexp.MustCompile(`step limit reached|blocked for real|deadlock|livelock`)
-)
-
-// classify returns what failed a run and the first line of the reason, given the output. Both are
-// empty if the output has no verdict, as after a usage error.
-func classify(out string) (by, reason string) {
-	match := failureLine.FindStringSubmatch(out)
-	if match == nil {
-		return "", ""
-	}
-	reason = cmp.Or(match[1:]...)
-	switch {
-	case strings.Contains(reason, "invariant violated: "):
-		return byAssertion, reason
-	case hangText.MatchString(reason):
-		return byHang, reason
-	case match[3] != "" || strings.Contains(reason, " panicked: "):
-		return byPanic, reason
-	}
-	return cmp.Or(requirementID.FindString(reason), byCheck), reason
-}
+// byTest says that a unit test or a whole-node run has caught a mutant.
+const byTest = "test"

@@ -139,7 +139,7 @@ func (c *fileCopy) where() string {
 		return "the Raft log"
 	case strings.HasPrefix(c.path, "data/ingress/produce/"):
 		return "the WAL"
-	case c.key.Topic != "" && aboutDir.MatchString(c.path):
+	case c.key.Topic != "" && partitionDir.MatchString(c.path):
 		return fmt.Sprintf("%v at offset %d", c.key, c.offset)
 	}
 	return strings.TrimPrefix(c.path, "data/")

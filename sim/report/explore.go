@@ -267,7 +267,8 @@ func (r *Recording) faults() int {
 
 // asksDisk reports whether the check asked the disk what a power loss could lose.
 func (r *Recording) asksDisk() bool {
-	return r.Result.Err != nil && strings.Contains(r.Result.Err.Error(), "a power loss now could")
+	cause := campaign.CauseOf(r.Result.Err)
+	return len(cause.Subject.Files) > 0 && (cause.Check == "check/durable" || cause.Check == "check/names")
 }
 
 // neededCalls counts the calls that the failure requires.

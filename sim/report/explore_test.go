@@ -105,6 +105,6 @@ func TestDecisiveWithoutFaults(t *testing.T) {
 	r := &Recording{}
 	r.Result.Err = model.Violate("INV-17", "all is at rest")
 	require.Contains(t, r.decisive(), "No fault was injected, and none is required: no crash")
-	r.Result.Err = model.Violate("INV-03", "batch acknowledged, but a power loss now could lose part of data/a: sector 0 of a")
+	r.Result.Err = atRisk("data/a")
 	require.Contains(t, r.decisive(), "The check asks the simulated disk")
 }

@@ -168,7 +168,7 @@ func (f *Focus) core(v engine.Event) bool {
 }
 
 // whole reports whether the failure names no specific offset or record.
-func (f *Focus) whole() bool { return len(f.Offsets) == 0 && len(f.Seqs) == 0 }
+func (f *Focus) whole() bool { return len(f.Offsets) == 0 && len(f.Records) == 0 }
 
 // named reports whether an event is about one of the offsets or records of the failure.
 func (f *Focus) named(v engine.Event) bool {
@@ -212,7 +212,7 @@ func (f *Focus) dependsOn(path string) bool {
 	switch {
 	case f.Invariant == "INV-02", f.Invariant == "INV-03":
 		isWAL := strings.HasSuffix(path, ".wal") || strings.HasSuffix(path, "/produce")
-		return isWAL && len(f.Seqs) > 0
+		return isWAL && len(f.Records) > 0
 	case f.Invariant == "INV-04":
 		return strings.Contains(path, dir+"/") && strings.HasSuffix(path, ".log")
 	case f.ofCommitter():
@@ -227,25 +227,17 @@ func (f *Focus) callsOn(calls []DiskCall) (list []DiskCall) {
 		if !f.changesNode(c) {
 			continue
 		}
-		if slices.ContainsFunc(f.Files, func(file string) bool { return f.onPath(c, file) }) {
+		if slices.ContainsFunc(f.Files, func(file string) bool { return onPath(c, file) }) {
 			list = append(list, c)
 		}
 	}
 	return list[max(0, len(list)-maxFileCalls):]
 }
 
-// onPath reports whether a call affects a file or its directory entry. If the failure is about a
-// lost ancestor directory, calls on that directory count instead.
-func (f *Focus) onPath(c DiskCall, file string) bool {
-	if name := lostName.FindStringSubmatch(f.Detail); name != nil {
-		if at := strings.LastIndex(file, "/"+name[1]+"/"); at >= 0 {
-			file = file[:at+1+len(name[1])]
-		}
-	}
-	dir := file[:strings.LastIndexByte(file, '/')]
+// onPath reports whether a call affects a file, its directory entry or a directory on its path.
+func onPath(c DiskCall, file string) bool {
 	renames := c.Op == sim.OpRename && strings.Contains(c.Text, baseName(file))
-	syncsDir := c.Op == sim.OpSyncDir && c.Path == dir
-	return c.Path == file || renames || syncsDir
+	return c.Path == file || renames || strings.HasPrefix(file, c.Path+"/")
 }
 
 func baseName(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
@@ -285,13 +277,13 @@ func (f *Focus) hasOffset(from, to int64) bool {
 }
 
 func (f *Focus) hasSeq(from, to uint64) bool {
-	return slices.ContainsFunc(f.Seqs, func(s uint64) bool { return s >= from && s < to })
+	return slices.ContainsFunc(f.Records, func(s uint64) bool { return s >= from && s < to })
 }
 
 func (f *Focus) concernsWAL(v wal.Event) bool {
 	switch v := v.(type) {
 	case wal.BatchSynced:
-		return (len(f.Seqs) == 0 && f.Key.Topic == "") || f.hasSeq(v.First, v.Next)
+		return (len(f.Records) == 0 && f.Key.Topic == "") || f.hasSeq(v.First, v.Next)
 	case wal.SegmentRemoved:
 		return f.hasSeq(v.First, v.Next)
 	case wal.CheckpointStored, wal.CheckpointSynced:

@@ -1,11 +1,11 @@
 package report
 
 import (
+	"cmp"
 	"errors"
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"narad/engine"
 	"narad/sim"
@@ -17,36 +17,18 @@ type Focus struct {
 	Invariant string
 	Demand    string // what the invariant requires, in words
 	Detail    string // the checker's message
-	Node      string
-	Key       engine.Key // Topic is "" when the failure is about no single partition
-	Offsets   []int64
-	Seqs      []uint64 // WAL records
-	Messages  []int
-	Files     []string // relative to the disk's root
+	Check     string // the check that has failed, if one has
+	model.Subject
 
 	subject subject
 	cluster bool // the trace includes the partition's events and the faults on other nodes
 	wide    bool // the partition has so few events that the trace covers all its offsets
 }
 
-var (
-	aboutNode = regexp.MustCompile(`\b(n\d+|spare)\b`)
-	// the prefix of a message from a per-partition check
-	aboutWhere = regexp.MustCompile(`\bn\d+ ([\w.-]+)/(\d+): `)
-	aboutPart  = regexp.MustCompile(`\b([a-z][\w.-]*)/(\d{1,4})\b`)
-	aboutSpare = regexp.MustCompile(`spare: .*, and (\w+) has ()`) // its topics have one partition
-	// a place as check.Replicas prints it
-	aboutReplica = regexp.MustCompile(`\{([a-z]\w*) \w* (\d+) (\d+)\}`)
-	aboutFile    = regexp.MustCompile(`\bdata/[\w./-]*\w`)
-	aboutDir     = regexp.MustCompile(`^data/topics/([\w.-]+)/p(\d+)(?:/|$)`)
-	aboutHole    = regexp.MustCompile(`the frontier is (-?\d+), expected (-?\d+)`)
-	aboutOffset  = regexp.MustCompile(`\b(?:offset|ack of|acked-ahead offset|hole is) (\d+)`)
-	aboutSeq     = regexp.MustCompile(`\b(?:record|records up to|passes record) (\d+)`)
-	aboutMsg     = regexp.MustCompile(`(?:\bmessage |\{id:|"m)(\d+)`)
-	aboutPlace   = regexp.MustCompile(`\{(n\d+) \{(\S+) (\d+)[^}]*\} (\d+)\}`)
-)
+// partitionDir matches the directory of a partition in a path.
+var partitionDir = regexp.MustCompile(`topics/([\w.-]+)/p(\d+)`)
 
-// Focus extracts the failure's subject from the error text, then uses the events to link messages,
+// Focus takes the failure's subject from its violation, and then uses the events to link messages,
 // WAL records and offsets.
 func (r *Recording) Focus() Focus {
 	f := Focus{cluster: r.Result.Clustered}
@@ -55,15 +37,12 @@ func (r *Recording) Focus() Focus {
 		return f
 	}
 	f.read(err)
-	for _, s := range aboutMsg.FindAllStringSubmatch(err.Error(), -1) {
-		f.Messages = append(f.Messages, int(number(s[1])))
-	}
 	f.subject = r.subjectOf(f)
 	if !f.subject.guessed {
 		f.link()
 	}
 	slices.Sort(f.Offsets)
-	slices.Sort(f.Seqs)
+	slices.Sort(f.Records)
 	f.wide = r.small(f)
 	return f
 }
@@ -85,76 +64,31 @@ func (r *Recording) small(f Focus) bool {
 	return n <= maxWideEvents
 }
 
-// read fills in what the error itself says. The checkers' errors are plain text, so it matches the
-// phrases that they use.
+// read fills in what the error itself says.
 func (f *Focus) read(err error) {
-	text := err.Error()
-	var v *model.Violation
-	var crash *sim.PanicError
-	switch {
-	case errors.As(err, &v):
-		f.Invariant = v.Invariant
-		f.Detail = v.Detail
-		f.Demand = rules[v.Invariant]
-		if strings.Contains(v.Detail, lifecycle) {
-			f.Demand = rules[lifecycle]
-		}
-	case errors.As(err, &crash):
-		f.Invariant = "panic"
-		f.Detail = text
-		f.Demand = "No engine task panics."
-	default:
-		f.Invariant, f.Detail = "failure", text
+	f.Invariant, f.Detail = "failure", err.Error()
+	if crash, ok := errors.AsType[*sim.PanicError](err); ok {
+		f.Invariant, f.Demand, f.Node = "panic", "No engine task panics.", nodeOf(crash.Task)
 	}
-	if s := aboutNode.FindStringSubmatch(text); s != nil {
-		f.Node = s[1]
+	v, ok := errors.AsType[*model.Violation](err)
+	if !ok {
+		return
 	}
-	f.Files = aboutFile.FindAllString(text, maxFiles)
+	f.Invariant, f.Detail, f.Demand, f.Check = v.Invariant, v.Detail, rules[v.Invariant], v.Check
+	f.Subject = v.Subject
+	f.Offsets, f.Records = slices.Clone(f.Offsets), slices.Clone(f.Records) // link adds to them
 	for _, file := range f.Files {
-		f.keyOf(aboutDir.FindStringSubmatch(file))
-	}
-	f.keyOf(aboutSpare.FindStringSubmatch(text))
-	f.keyOf(aboutWhere.FindStringSubmatch(text))
-	if f.Key.Topic == "" {
-		f.keyOf(aboutPart.FindStringSubmatch(text))
-	}
-	if s := aboutPlace.FindStringSubmatch(text); s != nil {
-		f.Node = s[1]
-		f.Key = engine.Key{Topic: s[2], Partition: int32(number(s[3]))}
-		f.Offsets = append(f.Offsets, number(s[4]))
-	}
-	if s := aboutReplica.FindStringSubmatch(text); s != nil {
-		f.keyOf(s)
-		f.addOffset(number(s[3]))
-	}
-	for _, s := range aboutOffset.FindAllStringSubmatch(text, 2) {
-		f.addOffset(number(s[1]))
-	}
-	if s := aboutHole.FindStringSubmatch(text); s != nil {
-		f.addHole(number(s[1]), number(s[2]))
-	}
-	for _, s := range aboutSeq.FindAllStringSubmatch(text, 2) {
-		f.addSeq(uint64(number(s[1])))
+		f.Key = cmp.Or(f.Key, partitionOf(file))
 	}
 }
 
-// keyOf sets the partition from a match, if there is one.
-func (f *Focus) keyOf(match []string) {
-	if match != nil {
-		f.Key = engine.Key{Topic: match[1], Partition: int32(number(match[2]))}
+// partitionOf returns the partition whose directory a text names, or the zero Key.
+func partitionOf(text string) engine.Key {
+	match := partitionDir.FindStringSubmatch(text)
+	if match == nil {
+		return engine.Key{}
 	}
-}
-
-// maxHoleOffsets bounds how many offsets between two frontiers are added.
-const maxHoleOffsets = 8
-
-// addHole adds the offsets between the actual frontier and the expected one: one of them is the
-// hole.
-func (f *Focus) addHole(is, expected int64) {
-	low, high := min(is, expected), max(is, expected)
-	for o := low + 1; o <= min(high, low+maxHoleOffsets); o++ {
-		f.addOffset(o)
-	}
+	return engine.Key{Topic: match[1], Partition: int32(number(match[2]))}
 }
 
 func number(s string) int64 {
@@ -169,8 +103,8 @@ func (f *Focus) addOffset(o int64) {
 }
 
 func (f *Focus) addSeq(s uint64) {
-	if !slices.Contains(f.Seqs, s) {
-		f.Seqs = append(f.Seqs, s)
+	if !slices.Contains(f.Records, s) {
+		f.Records = append(f.Records, s)
 	}
 }
 

@@ -111,10 +111,4 @@ var rules = map[string]string{
 	"PUMP-13": "A deleted topic leaves nothing in memory.",
 	"Q-08":    "After a kill, the next process first syncs everything the killed process wrote.",
 	"REC-07":  "A start is clean only after a graceful stop, and only if the files have not changed since.",
-
-	lifecycle: "Creating, purging and deleting a topic are linearizable: some order of these operations explains every response.",
 }
-
-// lifecycle marks a failure whose evidence is a topic's history. Such a failure can name any
-// invariant.
-const lifecycle = "lifecycle"

@@ -3,7 +3,7 @@ package report
 import (
 	"bytes"
 	"fmt"
-	"regexp"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -77,40 +77,27 @@ func (r *Recording) expected(f Focus) string {
 	return f.Demand
 }
 
-var (
-	lostName  = regexp.MustCompile(`: the directory entry (\S+) in (\S+)`)
-	lostBytes = regexp.MustCompile(`: (sector \d+ of|it may shrink from) `)
-	mayReturn = regexp.MustCompile(`could bring back (\S+)`)
-)
-
 // missing describes the missing sync behind a failed durability check. It returns "" if that is
 // unknown.
 func (r *Recording) missing(f Focus) string {
 	if f.Invariant == "INV-08" || f.Invariant == "INV-09" {
 		return r.unwritten(f)
 	}
-	if !r.asksDisk() || len(f.Files) == 0 {
+	if !r.asksDisk() {
 		return ""
 	}
-	text, file := r.Result.Err.Error(), f.Files[0]
-	lost := " has"
-	switch name := lostName.FindStringSubmatch(text); {
-	case name != nil:
-		lost = " is gone"
-		if at := strings.LastIndex(file, "/"+name[1]); at >= 0 {
-			file = file[:at+1+len(name[1])] // the lost name may be that of a directory on the path
+	// What is at risk is the file's content, or a name on its path.
+	file := strings.TrimPrefix(f.Files[0], "data/")
+	why := r.unsynced(f.Node, file+" has")
+	for why == "" && file != "." && file != "/" {
+		if why = r.unsynced(f.Node, file+" is gone"); why == "" {
+			file = path.Dir(file)
 		}
-	case mayReturn.MatchString(text):
-		lost = " is back"
-	case !lostBytes.MatchString(text):
-		return ""
 	}
-	why := r.unsynced(f.Node, strings.TrimPrefix(file, "data/")+lost)
 	if why == "" {
 		return ""
 	}
-	why = strings.TrimSuffix(strings.TrimPrefix(why, " ("), ")")
-	return strings.TrimPrefix(file, "data/") + " was " + why + "."
+	return file + " was " + strings.Trim(why, " ()") + "."
 }
 
 // unwritten explains a lost ack: no window was written for the partition between the ack and the

@@ -47,7 +47,7 @@ func failing(t *testing.T) *Recording {
 		if n++; !ok || n < 40 {
 			continue
 		}
-		r.Result.Err = errorAt(e.Node, v.Key, model.Violate("INV-06", "ack of offset %d was accepted at %d, the lease expired at %d", v.Offset, v.At, v.At-1))
+		r.Result.Err = errorAt(e.Node, v.Key, model.Violate("INV-06", "ack of offset %d was accepted at %d, the lease expired at %d", model.Offset(v.Offset), v.At, v.At-1))
 		return r
 	}
 	t.Fatal("the run has no ack")
@@ -55,7 +55,7 @@ func failing(t *testing.T) *Recording {
 }
 
 func errorAt(node string, k engine.Key, err error) error {
-	return &wrapped{node + " " + part(k) + ": ", err}
+	return &wrapped{node + " " + part(k) + ": ", model.About(err, model.Node(node), k)}
 }
 
 type wrapped struct {
@@ -90,7 +90,7 @@ func TestTrace(t *testing.T) {
 	require.Equal(t, "INV-06", f.Invariant)
 	require.Equal(t, "n1", f.Node)
 	require.Len(t, f.Offsets, 1)
-	require.Len(t, f.Seqs, 1, "the record that became the offset")
+	require.Len(t, f.Records, 1, "the record that became the offset")
 	require.NotEmpty(t, f.Messages)
 	var text bytes.Buffer
 	r.Explain(&text)
@@ -211,7 +211,8 @@ func TestUntil(t *testing.T) {
 
 func TestFocusOnLostMessage(t *testing.T) {
 	r := &Recording{}
-	r.Result.Err = model.Violate("INV-02", "message %d got a 202 and was never acked; it was delivered 1 times, stored at [{n1 {topic0 3} 5}]", 17)
+	r.Result.Err = model.Violate("INV-02", "%v: message %d at offset %d of %v was never acked",
+		model.Node("n1"), model.MessageID(17), model.Offset(5), engine.Key{Topic: "topic0", Partition: 3})
 	f := r.Focus()
 	require.Equal(t, "n1", f.Node)
 	require.Equal(t, engine.Key{Topic: "topic0", Partition: 3}, f.Key)

@@ -98,23 +98,16 @@ func leased(k engine.Key, offset base.Offset, nonce base.Nonce, until env.Instan
 	return v
 }
 
-// Focus extracts the partition, file and hole from a checker's message.
-func TestFocusOfChecks(t *testing.T) {
-	focus := func(err error) Focus {
-		r := &Recording{}
-		r.Result.Err = err
-		return r.Focus()
-	}
-	scene := engine.Key{Topic: "scene", Partition: 2}
-	require.Equal(t, scene, focus(errorAt("n1", scene, model.Violate("INV-12", "slot 0 was written while it is the anchor"))).Key)
-	f := focus(model.Violate("INV-12", "n1: primed, but a power loss now could lose part of data/topics/scene/p00002/consumer.ahead: the directory entry consumer.ahead in p00002"))
-	require.Equal(t, scene, f.Key)
-	require.Equal(t, []string{"data/topics/scene/p00002/consumer.ahead"}, f.Files)
-	require.Equal(t, []int64{0, 1}, focus(errorAt("n1", scene, model.Violate("INV-07", "after the ack of 1 the frontier is 1, expected -1"))).Offsets)
-	require.Equal(t, rules[lifecycle], focus(model.Violate("INV-02", "n1: the lifecycle of topic topic0 is not legal:\n…")).Demand)
-	for id := range rules { // order-free: each on its own
-		require.NotEmpty(t, rules[id])
-	}
+// atRisk returns the violation of a check that has asked the disk about a file.
+func atRisk(file string) error {
+	subject := model.Subject{Node: "n1", Files: []string{file}}
+	return &model.Violation{Invariant: "INV-03", Check: "check/durable", Subject: subject}
+}
+
+func TestFileNamesItsPartition(t *testing.T) {
+	r := &Recording{}
+	r.Result.Err = atRisk("data/topics/scene/p00002/consumer.ahead")
+	require.Equal(t, engine.Key{Topic: "scene", Partition: 2}, r.Focus().Key)
 }
 
 // The report names the unsynced write or directory entry.
@@ -123,20 +116,19 @@ func TestMissing(t *testing.T) {
 	call := func(at int, op sim.Op, path string) DiskCall {
 		return DiskCall{DiskCall: sim.DiskCall{End: env.Instant(time.Duration(at) * time.Second), Machine: "n1", Op: op, Path: path, Text: "ok"}, Who: "n1.1/wal sync#15"}
 	}
-	missing := func(what string, calls ...DiskCall) string {
+	missing := func(calls ...DiskCall) string {
 		r := &Recording{Disk: calls}
-		r.Result.Err = errorAt("n1", engine.Key{}, model.Violate("INV-03", "batch acknowledged, but a power loss now could lose part of %s: %s", file, what))
+		r.Result.Err = atRisk(file)
 		return r.missing(r.Focus())
 	}
-	sector, name := "sector 0 of 00000000000000000001.wal", "the directory entry 00000000000000000001.wal in produce"
 	require.Equal(t, "ingress/produce/00000000000000000001.wal was last written at 2.000000 by n1.1/wal sync#15, with no completed sync of the file since.",
-		missing(sector, call(1, sim.OpSync, file), call(2, sim.OpWrite, file)))
-	require.Empty(t, missing(sector, call(1, sim.OpWrite, file), call(2, sim.OpSync, file)), "it was synced, so the cause lies elsewhere")
-	require.Contains(t, missing(name, call(1, sim.OpCreate, file), call(2, sim.OpSync, file)), "no completed sync of its directory")
-	require.Empty(t, missing(name, call(1, sim.OpCreate, file), call(2, sim.OpSyncDir, "data/ingress/produce")))
-	require.Empty(t, missing("something else"))
+		missing(call(1, sim.OpSync, file), call(2, sim.OpWrite, file)))
+	require.Empty(t, missing(call(1, sim.OpWrite, file), call(2, sim.OpSync, file)), "it was synced, so the cause lies elsewhere")
+	require.Contains(t, missing(call(1, sim.OpCreate, file), call(2, sim.OpSync, file)), "no completed sync of its directory")
+	require.Empty(t, missing(call(1, sim.OpCreate, file), call(2, sim.OpSyncDir, "data/ingress/produce")))
+	require.Empty(t, missing())
 	var reported []string
-	f := Focus{Node: "n1", Files: []string{file}}
+	f := Focus{Subject: model.Subject{Node: "n1", Files: []string{file}}}
 	for _, c := range f.fileCalls([]DiskCall{call(1, sim.OpWrite, file), call(2, sim.OpRead, file), call(3, sim.OpWrite, "data/other"), call(4, sim.OpSyncDir, "data/ingress/produce")}) {
 		reported = append(reported, c.Op.String())
 	}
@@ -151,7 +143,7 @@ func TestUnwritten(t *testing.T) {
 	}
 	missing := func(events ...Event) string {
 		r := &Recording{Events: events, Crashes: []Crashed{{Crashed: workload.Crashed{At: env.Instant(9e6), Node: "n1"}, Order: 9}}}
-		r.Result.Err = errorAt("n1", key, model.Violate("INV-08", "the ack of offset 4 came back"))
+		r.Result.Err = errorAt("n1", key, model.Violate("INV-08", "the ack of offset %d came back", model.Offset(4)))
 		return r.missing(r.Focus())
 	}
 	window := func(partition int32) engine.Event {

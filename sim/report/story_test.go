@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env"
 	"narad/sim"
 	"narad/sim/campaign"
 	"narad/sim/disk"
@@ -31,7 +32,7 @@ func ackedMessage(t *testing.T, profile workload.Profile) (r *Recording, message
 	at := slices.IndexFunc(r.Responses, func(v Response) bool { return !v.isProduce() })
 	require.GreaterOrEqual(t, at, 0)
 	first := r.Responses[at]
-	r.Result.Err = model.Violate("INV-02", "offset %d of %v is wrong", first.Offset, first.Key)
+	r.Result.Err = model.Violate("INV-02", "offset %d of %v is wrong", model.Offset(first.Offset), first.Key)
 	return r, first.Message
 }
 
@@ -89,6 +90,28 @@ func TestStoryOfANoisyRun(t *testing.T) {
 		"metastore: n1 leads term 999 (the last of 1000 like this)", "AVL-05 is violated",
 	}, told)
 	require.Contains(t, r.decisive(), "has 1 fault")
+}
+
+// A slow call causes no event, and other calls are still under way when its client fails the run.
+func TestStoryHasTheCallThatFailed(t *testing.T) {
+	at := func(seconds float64) env.Instant { return env.Instant(seconds * 1e9) }
+	r := &Recording{End: at(8), Lines: []Line{
+		{At: at(1), Kind: sim.StarvationLine, Text: "starve n1.1/pump#3 for 2s"},
+		{At: at(6), Kind: sim.StarvationLine, Text: "starve n1.1/rpc#4 for 1.7s"},
+		{At: at(7), Kind: sim.StarvationLine, Text: "starve n1.1/pump#3 for 1ms"},
+	}}
+	r.Calls = []workload.Call{{Name: "ack", Node: "n3", Start: at(5), End: r.End}}
+	for i := range 100 {
+		name := "consume " + strings.Repeat("x", i)
+		r.Calls = append(r.Calls, workload.Call{Name: name, Task: 1, Start: at(7), End: r.End, Pending: true})
+	}
+	r.Result.Err = model.Violate("INV-27", "an ack took too long")
+	var story strings.Builder
+	for _, e := range r.Story().Entries {
+		fmt.Fprintln(&story, e.Text)
+	}
+	require.Contains(t, story.String(), "ack to n3, returned after 3s\nstarve n1.1/rpc#4 for 1.7s\n")
+	require.NotContains(t, story.String(), "pump")
 }
 
 func TestKeepClosest(t *testing.T) {

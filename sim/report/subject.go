@@ -3,7 +3,6 @@ package report
 import (
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"time"
 
@@ -38,8 +37,6 @@ const maxSubjects = 2
 
 // justBefore allows for a response to reach the client that checks it.
 const justBefore = 10 * time.Millisecond
-
-var aboutGroup = regexp.MustCompile(`\b(?:group |Group:)(\d+)`)
 
 func addNew[T comparable](list *[]T, v T) {
 	var zero T
@@ -80,9 +77,7 @@ func (r *Recording) subjectOf(f Focus) (s subject) {
 	for _, key := range s.keys {
 		addNew(&s.groups, r.groups[key])
 	}
-	if named := aboutGroup.FindStringSubmatch(f.Detail); named != nil {
-		addNew(&s.groups, int(number(named[1])))
-	}
+	addNew(&s.groups, f.Group)
 	if len(s.messages) > 0 && len(s.keys) == 0 {
 		// A replicated message that has reached no partition may be for any group.
 		s.groups = slices.AppendSeq(s.groups, maps.Values(r.groups)) // order-free: only searched
@@ -100,7 +95,7 @@ func (r *Recording) namedMessages(f Focus) []int {
 	}
 	if len(list) == 0 {
 		r.eachAccepted(func(message int, at walRecord, _ engine.Key) {
-			if at.node == f.Node && slices.Contains(f.Seqs, at.seq) {
+			if at.node == f.Node && slices.Contains(f.Records, at.seq) {
 				list = append(list, message)
 			}
 		})

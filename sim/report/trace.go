@@ -117,11 +117,10 @@ func (r *Recording) taskEntries(f Focus) (list []Entry) {
 		}
 	}
 	var calls []Entry
-	began := r.began()
+	began, failed := r.began(), r.failedCall(f)
 	for i, c := range r.Calls {
 		produced := f.produced(c) && c.Start >= r.numberedAt
-		// The check may have judged the last call, although that has caused no event.
-		last := i == len(r.Calls)-1 && f.Invariant != ""
+		last := i == failed
 		if (tasks[c.Task] && c.Task != 0) || produced || last || (f.everything() && ofTopic(c)) {
 			calls = append(calls, Entry{
 				At:    c.Start,
@@ -129,14 +128,32 @@ func (r *Recording) taskEntries(f Focus) (list []Entry) {
 				Kind:  "client",
 				Text:  callWords(c),
 				order: began[c.Task],
-				core:  cores[c.Task] || !f.ofCommitter(),
-				rank:  max(own.when(produced), nearby.when(last || c.Pending || len(f.subject.messages) == 0)),
-				lasts: last,
+				core:  cores[c.Task] || last || !f.ofCommitter(),
+				rank:  max(own.when(produced || last), nearby.when(c.Pending || len(f.subject.messages) == 0)),
 				task:  c.Task,
 			})
 		}
 	}
 	return append(calls, list...) // a call precedes the observation whose order it shares
+}
+
+// failedCall returns the index of the call that the failed check may have judged, or -1. That call
+// need not have caused any event. A client judges a response as soon as it arrives, so it is the
+// call that has just returned, or else the oldest that is still waiting for the failure's node.
+func (r *Recording) failedCall(f Focus) int {
+	if f.Invariant == "" {
+		return -1
+	}
+	waiting := -1
+	for i, c := range slices.Backward(r.Calls) {
+		switch {
+		case !c.Pending && c.End == r.End:
+			return i
+		case c.Pending && (f.Node == "" || c.Node == f.Node) && (waiting < 0 || c.Start < r.Calls[waiting].Start):
+			waiting = i
+		}
+	}
+	return waiting
 }
 
 // responseEntries returns what clients were told about the subject.
@@ -183,11 +200,16 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		e.rank, e.lasts = turning.when(f.touches(c.Node)), true
 		list = append(list, e)
 	}
+	failed := r.failedCall(f)
 	for _, l := range r.Lines {
 		e := lineEntry(l)
 		switch l.Kind {
 		case sim.StarvationLine:
-			continue // a run can have thousands; the timeline shows them
+			// A run can have thousands, which the timeline shows.
+			if failed < 0 || !delays(l, r.Calls[failed]) {
+				continue
+			}
+			e.rank, e.lasts = turning, true
 		case sim.DiskFaultLine, sim.StallLine:
 			e.rank = turning.when(f.touches(nodeOf(l.Who)) && f.touchesFile(l.Text))
 		case sim.MetadataLine:
@@ -202,6 +224,13 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 	return list
 }
 
+// delays reports whether a starvation may account for much of the time that a call has taken.
+func delays(starvation Line, c workload.Call) bool {
+	span, _ := otherFault(starvation)
+	from, to := seconds(c.Start), seconds(c.End)
+	return to > from && min(span.To, to)-max(span.From, from) >= (to-from)/4
+}
+
 // touches reports whether text names one of the subject's nodes, or no node at all. Any node may
 // vote in a replica group.
 func (f *Focus) touches(text string) bool {
@@ -213,16 +242,14 @@ func (f *Focus) touches(text string) bool {
 }
 
 var (
-	anyPartitionDir = regexp.MustCompile(`topics/([\w.-]+)/p(\d+)`)
-	linkChange      = regexp.MustCompile(`^(network: (?:cut|reopened) )(.*)`)
+	aboutNode  = regexp.MustCompile(`\b(n\d+|spare)\b`)
+	linkChange = regexp.MustCompile(`^(network: (?:cut|reopened) )(.*)`)
 )
 
 // touchesFile reports whether text names a file other than those of unrelated partitions.
 func (f *Focus) touchesFile(text string) bool {
-	var named Focus
-	named.keyOf(anyPartitionDir.FindStringSubmatch(text))
-	keys := f.subject.keys
-	return named.Key.Topic == "" || len(keys) == 0 || slices.Contains(keys, named.Key)
+	named, keys := partitionOf(text), f.subject.keys
+	return named.Topic == "" || len(keys) == 0 || slices.Contains(keys, named)
 }
 
 // crashWords describes a crash, without its effects on unrelated partitions.
@@ -417,7 +444,7 @@ func (f Focus) String() string {
 		n    int
 		list any
 	}{
-		{"offset", len(f.Offsets), f.Offsets}, {"record", len(f.Seqs), f.Seqs},
+		{"offset", len(f.Offsets), f.Offsets}, {"record", len(f.Records), f.Records},
 		{"message", len(f.Messages), f.Messages},
 	} {
 		if l.n > 0 {

@@ -102,6 +102,9 @@ func TestSystem(t *testing.T) {
 		})
 	}
 	workers.Wait()
+	if done == 0 {
+		t.Fatalf("no seed has run: none of the %d has all of %q", total, *with)
+	}
 	for _, name := range slices.Sorted(maps.Keys(waivers)) {
 		t.Logf("waived %6d × %s", waivers[name], name)
 	}
