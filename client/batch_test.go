@@ -48,31 +48,6 @@ func TestProduceBatch(t *testing.T) {
 	})
 }
 
-// If the server does not support batches, the client falls back to single messages for a while. A
-// 404 for an unknown topic does not trigger the fallback.
-func TestBatchFallsBack(t *testing.T) {
-	old := func(q request) reply {
-		if strings.HasSuffix(q.path, "/batch") {
-			return reply{status: 404, body: "404 page not found\n", foreign: true}
-		}
-		return reply{status: 202}
-	}
-	messages := []Outgoing{{Payload: []byte("1")}, {Payload: []byte("2")}}
-	virtual(t, oneNode, Options{}, old, func(t *testing.T, c *Client, tr *transport) {
-		require.NoError(t, c.ProduceBatch(t.Context(), "t", messages))
-		require.NoError(t, c.ProduceBatch(t.Context(), "t", messages))
-		require.Equal(t, c.opts.Attempts, tr.count("/batch"))
-		require.Len(t, tr.requests, c.opts.Attempts+4)
-		time.Sleep(noBatchesFor)
-		require.NoError(t, c.ProduceBatch(t.Context(), "t", messages))
-		require.Equal(t, 2*c.opts.Attempts, tr.count("/batch"))
-	})
-	virtual(t, oneNode, Options{}, func(request) reply { return reply{status: 404, body: `{"error":"no topic"}`} }, func(t *testing.T, c *Client, tr *transport) {
-		require.ErrorIs(t, c.ProduceBatch(t.Context(), "t", messages), ErrNotFound)
-		require.Len(t, tr.requests, 1)
-	})
-}
-
 func TestConsumeBatch(t *testing.T) {
 	body := `{"messages":[{"topic":"t","partition":1,"offset":2,"payload":{},"receipt_handle":"1:2:3"},{"topic":"t","partition":0,"offset":9,"payload":"x","receipt_handle":"0:9:3"}]}`
 	virtual(t, oneNode, Options{}, func(request) reply { return reply{status: 200, body: body} }, func(t *testing.T, c *Client, tr *transport) {
@@ -84,13 +59,6 @@ func TestConsumeBatch(t *testing.T) {
 		_, err = c.ConsumeBatch(t.Context(), "t", ConsumeOptions{})
 		require.NoError(t, err)
 		require.Equal(t, "max=100", tr.requests[1].query)
-	})
-	virtual(t, oneNode, Options{}, func(request) reply {
-		return reply{status: 200, body: `{"topic":"t","partition":1,"offset":2,"payload":{},"receipt_handle":"1:2:3"}`}
-	}, func(t *testing.T, c *Client, _ *transport) {
-		got, err := c.ConsumeBatch(t.Context(), "t", ConsumeOptions{})
-		require.NoError(t, err)
-		require.Equal(t, "1:2:3", got[0].Handle, "server without max support")
 	})
 	virtual(t, oneNode, Options{}, statuses(204), func(t *testing.T, c *Client, _ *transport) {
 		_, err := c.ConsumeBatch(t.Context(), "t", ConsumeOptions{})

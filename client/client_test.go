@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"narad/internal/testutil/testframes"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -47,7 +49,8 @@ func newFake(t *testing.T, o Options, script ...func(http.ResponseWriter, *http.
 func status(code int) func(http.ResponseWriter, *http.Request) { return text(code, "") }
 
 func text(code int, body string) func(http.ResponseWriter, *http.Request) {
-	return func(w http.ResponseWriter, _ *http.Request) {
+	return func(w http.ResponseWriter, r *http.Request) {
+		body := testframes.Convert(r.Header, w.Header(), body)
 		if code >= 400 {
 			w.Header().Set("X-Narad-Error-Code", "test")
 		}
@@ -175,16 +178,15 @@ func TestDecodeMessage(t *testing.T) {
 		{`"key":"wyg=","key_encoding":"base64","payload":"x"`, "\xc3(", "x"},
 		{`"payload":"x","something_new":1`, "", "x"}, // responses may gain fields
 	} {
-		f := newFake(t, Options{}, text(200, `{"topic":"t","partition":1,"offset":2,"timestamp":1700000000,"receipt_handle":"1:2:3",`+c.fields+`}`))
-		m, err := f.client.Consume(t.Context(), "t", ConsumeOptions{})
+		m := new(Message)
+		err := m.UnmarshalJSON([]byte(`{"topic":"t","partition":1,"offset":2,"timestamp":1700000000,"receipt_handle":"1:2:3",` + c.fields + `}`))
 		require.NoError(t, err, c.fields)
 		require.Equal(t, c.key, string(m.Key))
 		require.Equal(t, c.payload, string(m.Payload))
 		require.Equal(t, Message{Topic: "t", Partition: 1, Offset: 2, Key: m.Key, Payload: m.Payload, Time: time.Unix(1700000000, 0), Handle: "1:2:3"}, *m)
 	}
 	for _, bad := range []string{`{`, `{"payload":"%","payload_encoding":"base64"}`, `{"payload":"x","payload_encoding":"rot13"}`, `[]`} {
-		_, err := newFake(t, Options{}, text(200, bad)).client.Consume(t.Context(), "t", ConsumeOptions{})
-		require.Error(t, err, bad)
+		require.Error(t, new(Message).UnmarshalJSON([]byte(bad)), bad)
 	}
 }
 

@@ -149,7 +149,7 @@ func (e *Error) NotDone() bool {
 	case e.outcome != "":
 		return e.outcome == "no_effect"
 	}
-	// The response has no outcome, as from an older server, so a 5xx proves nothing.
+	// The response has no outcome, so a 5xx proves nothing.
 	return e.Status >= 400 && e.Status < 500 && e.Status != 499
 }
 

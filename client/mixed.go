@@ -141,7 +141,7 @@ func (c *Client) sendMixed(
 	if err == nil {
 		return results.each, nil
 	}
-	// Unless the cause is clearly another, the route may be closed, as at an older node.
+	// Unless the cause is clearly another, a proxy may have closed the route.
 	e := asError(err)
 	nodeFailed := e.Unsent || (e.Status >= http.StatusInternalServerError && !e.foreign)
 	if !nodeFailed && !e.abandoned {
@@ -186,8 +186,7 @@ func (r *mixedResults) decode(a response) (err error) {
 	if !bytes.Contains(a.body, []byte(`"results"`)) {
 		return errForeign
 	}
-	// No server that has this route ignores an ID.
-	stored := response{status: http.StatusAccepted, ok: true, hasID: true}
+	stored := response{status: http.StatusAccepted, ok: true}
 	if allResultsAre(a.body, `{"status":202`, r.n) {
 		r.each = slices.Repeat([]response{stored}, r.n)
 		return nil

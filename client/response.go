@@ -18,7 +18,6 @@ type response struct {
 	status int
 	body   []byte
 	framed bool // the body is frames rather than JSON
-	hasID  bool // the server gave the produced message an ID
 
 	code, outcome, retryAfter string // the headers of an error
 
@@ -62,15 +61,7 @@ func (a response) isRefusal() bool {
 		// The request will never get smaller, and Narad's own HTTP layer sends no code with a 431.
 		return true
 	}
-	if a.status < http.StatusBadRequest {
-		return false
-	}
-	if a.code != "" {
-		return true
-	}
-	// A server that predates error codes sends {"error":"text"}.
-	var fields map[string]string
-	return json.Unmarshal(a.body, &fields) == nil && len(fields) == 1 && fields["error"] != ""
+	return a.status >= http.StatusBadRequest && a.code != ""
 }
 
 // asError returns the error that an unsuccessful response stands for.

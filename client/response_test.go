@@ -56,7 +56,6 @@ func TestForeignResponseIsAFailureOfItsNode(t *testing.T) {
 			}
 			require.GreaterOrEqual(t, len(tr.requests), 16)
 			require.NotZero(t, c.nodes[0].avoidUntil.Load())
-			require.False(t, c.lacksBatches())
 		})
 	}
 }

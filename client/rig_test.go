@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"narad/internal/testutil/testframes"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -43,12 +45,17 @@ type reply struct {
 	foreign bool
 }
 
-// fromNarad fills in the code of an error, and the body of an accepted batch.
+// fromNarad fills in the code of an error and the body of an accepted batch, and frames messages.
 func (a reply) fromNarad(q request) reply {
 	if a.status >= 400 {
 		header := http.Header{"X-Narad-Error-Code": {"test"}}
 		maps.Copy(header, a.header)
 		a.header = header
+	}
+	if a.status == 200 {
+		header := http.Header{}
+		maps.Copy(header, a.header)
+		a.header, a.body = header, testframes.Convert(q.header, header, a.body)
 	}
 	if a.status == 202 && a.body == "" && isBatch(q) {
 		a.body = `{"accepted":1}`

@@ -113,8 +113,7 @@ func failure(cause error) action {
 
 // Release ends a lease without counting a failure, for a consumer that has not tried the message or
 // was interrupted. The message is available at once; in a tracked topic it goes behind those that
-// are already due. Release returns [ErrLeaseLost] if the lease is already gone. A server that is
-// too old for it responds with [ErrBadRequest], and the lease stays live.
+// are already due. Release returns [ErrLeaseLost] if the lease is already gone.
 func (c *Client) Release(ctx context.Context, topic, handle string) error {
 	return c.settle(ctx, topic, handle, action{verb: VerbRelease})
 }

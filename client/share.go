@@ -106,7 +106,7 @@ func isRefusedBatch(err error) bool {
 }
 
 // isRefusal reports whether e is a response that rules out any effect.
-func (e *Error) isRefusal() bool { return e.Status != 0 && (e.NotDone() || e.noRoute()) }
+func (e *Error) isRefusal() bool { return e.Status != 0 && e.NotDone() }
 
 // join adds an item to its lane's waiting group, as the item with index i. If there is nothing to
 // wait for, g is nil, and the caller must send request number i itself and then call finish.

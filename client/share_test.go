@@ -89,7 +89,7 @@ func TestMergedProducesKeepTheirFields(t *testing.T) {
 func TestPlainMessageDoesNotWaitForTrackedOne(t *testing.T) {
 	respond := func(q request) reply {
 		if strings.Contains(q.body, "doubtful") {
-			return reply{status: 202, after: time.Second} // from an old server
+			return reply{status: 409, after: time.Second}
 		}
 		return reply{status: 202}
 	}
@@ -97,7 +97,7 @@ func TestPlainMessageDoesNotWaitForTrackedOne(t *testing.T) {
 		fillLane(t, c)
 		plain := launchProduce(t.Context(), c, "x")
 		delayed := Outgoing{Topic: "t", Payload: []byte(`["doubtful"]`), Delay: time.Second}
-		require.ErrorIs(t, c.Produce(t.Context(), delayed), ErrIgnored)
+		require.ErrorIs(t, c.Produce(t.Context(), delayed), ErrExists)
 		require.Equal(t, result{nil, tick}, <-plain)
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"strings"
 	"testing"
@@ -14,17 +13,7 @@ import (
 )
 
 func TestProduceToATrackedTopic(t *testing.T) {
-	old := false
-	respond := func(q request) reply {
-		switch {
-		case old:
-			return reply{status: 202}
-		case isBatch(q):
-			return reply{status: 202, body: `{"accepted":1,"ids":["a"]}`}
-		}
-		return reply{status: 202, header: http.Header{"X-Narad-Id": {"a"}}}
-	}
-	virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+	virtual(t, "http://a", Options{}, statuses(202), func(t *testing.T, c *Client, tr *transport) {
 		for want, m := range map[string]Outgoing{
 			"id=a+b x":           {ID: "a b"},
 			"id=a&dedup=false x": {ID: "a", NoDedup: true},
@@ -33,12 +22,10 @@ func TestProduceToATrackedTopic(t *testing.T) {
 				ID: `"`, NoDedup: true, Delay: time.Microsecond, Headers: map[string]string{"b": "", "a": " \t"},
 			},
 		} {
-			m.Topic, m.Payload, old = "t", []byte("x"), false
+			m.Topic, m.Payload = "t", []byte("x")
 			require.NoError(t, c.Produce(t.Context(), m))
 			sent := tr.requests[len(tr.requests)-1]
 			require.Equal(t, want, sent.query+" "+sent.body)
-			old = true
-			require.ErrorIs(t, c.Produce(t.Context(), m), ErrIgnored)
 		}
 
 		mixed := []Outgoing{{ID: "a"}, {ID: "b", NoDedup: true}}

@@ -170,8 +170,8 @@ func TestReturningMessagesDoNotDelayANewOne(t *testing.T) {
 	}
 }
 
-// A server or an owner that refuses a delay or the report of a crash gets the nearest that it takes.
-func TestWorkFallsBackFromLaterAndCrashed(t *testing.T) {
+// Later and ErrCrashed reach the server. If it refuses a delay, it gets a plain nack.
+func TestWorkSendsLaterAndCrashed(t *testing.T) {
 	for _, test := range []struct {
 		result        error
 		refused, want string
@@ -179,7 +179,6 @@ func TestWorkFallsBackFromLaterAndCrashed(t *testing.T) {
 		{Later(0), "nothing", "extend=release&delay=1s"},
 		{Later(time.Minute), "delay", "extend=0&error=message put off for 1m0s"},
 		{fmt.Errorf("x%.0w", ErrCrashed), "nothing", "extend=0&crashed=true&error=x&delay=1s"},
-		{fmt.Errorf("x%.0w%.0w", ErrCrashed, RetryAfter(time.Minute)), "crashed", "extend=0&error=x&delay=1m0s"},
 	} {
 		var accepted []string
 		respond := func(r request) reply {

@@ -34,8 +34,7 @@ var ErrPaused = errors.New("the topic is paused")
 //
 // A topic that is missing, paused or forbidden, or that no node can serve, is passed to o.Report at
 // most once a minute, and is served as soon as it can be. WorkTopics returns an error only if all
-// of its topics are missing or forbidden, or if the server is too old to serve several. With a
-// single topic it is the same as Work.
+// of its topics are missing or forbidden. With a single topic it is the same as Work.
 func (c *Client) WorkTopics(
 	ctx context.Context, topics []WeightedTopic, o WorkOptions, handle func(context.Context, *Message) error,
 ) error {
@@ -166,30 +165,14 @@ func (w *work) consumeTopics(f *fetch) error {
 		return nil
 	}
 	got := new(topicsResponse)
-	if err := w.askNewerNode(f, got); err != nil {
+	op := w.topicsRequest(f).call(got)
+	op.retryCtx, op.avoidNode = w.leasing.ctx, &f.avoidNode
+	if _, err := w.client.do(w.awaiting.ctx, op); err != nil {
 		return err
 	}
 	w.addBatches(f, got)
 	w.noteTopics(f, got.Topics)
 	return w.checkAnyTopicLeft(f, got.Topics)
-}
-
-// askNewerNode sends the request of f. During an upgrade some nodes lack its route, and it then
-// asks the next at once. One address may have several nodes behind it.
-func (w *work) askNewerNode(f *fetch, got *topicsResponse) error {
-	const triesPerAddress = 5
-	op := w.topicsRequest(f).call(got)
-	op.retryCtx, op.avoidNode = w.leasing.ctx, &f.avoidNode
-	for tries := 1; ; tries++ {
-		_, err := w.client.do(w.awaiting.ctx, op)
-		switch {
-		case !asError(err).noRoute():
-			return err
-		case tries >= triesPerAddress*len(w.client.nodes) || w.leasing.ended():
-			return fmt.Errorf("the server is too old to serve several topics to one worker: %w", err)
-		}
-		f.avoidNode.node = f.avoidNode.asked
-	}
 }
 
 func (w *work) topicsRequest(f *fetch) topicsRequest {

@@ -259,19 +259,6 @@ func TestWorkTopicsStandsByOnlyForTheTopicThatIsNotReady(t *testing.T) { // CON-
 	require.Less(t, len(tt.reports), 20, "each standby is twice as long")
 }
 
-func TestWorkTopicsFindsTheUpgradedNode(t *testing.T) { // CON-51
-	tt := newTopicsTest(t)
-	tt.add(client.TopicSpec{Name: "a"}, 20)
-	tt.add(client.TopicSpec{Name: "b"}, 20)
-	var polls atomic.Int32
-	tt.intercept.Store(new(func(w http.ResponseWriter, r *http.Request, api http.Handler) bool {
-		return r.URL.Query().Has("wait") && polls.Add(1)%3 > 0 && lackTheRoute(w, r, api)
-	}))
-	tt.work(named("a", "b"), client.WorkOptions{Workers: 1}, 40, succeed)
-	require.Empty(t, tt.reports)
-	tt.requireAllAcked("a", "b")
-}
-
 func TestWorkTopicsGivesUp(t *testing.T) { // CON-51
 	tt := newTopicsTest(t)
 	run := func(topics []client.WeightedTopic, o client.WorkOptions) error {
@@ -284,17 +271,6 @@ func TestWorkTopicsGivesUp(t *testing.T) { // CON-51
 	require.ErrorContains(t, run(named("a", "b"), client.WorkOptions{Partition: new(0)}), "single topic")
 	require.ErrorContains(t, run([]client.WeightedTopic{{"a", -1}}, client.WorkOptions{}), "negative")
 
-	tt.intercept.Store(new(lackTheRoute))
-	require.ErrorContains(t, run(named("a", "b"), client.WorkOptions{}), "too old")
-}
-
-func lackTheRoute(w http.ResponseWriter, r *http.Request, api http.Handler) bool {
-	if r.URL.Path == "/v1/consume" {
-		r.URL.Path = "/v1/unknown"
-		api.ServeHTTP(w, r)
-		return true
-	}
-	return false
 }
 
 // Every job runs once and is acked, whatever becomes of a request with the acks of several topics.

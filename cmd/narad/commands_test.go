@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cmd/internal/login"
+	"narad/internal/testutil/testframes"
 	"narad/internal/testutil/testsize"
 )
 
@@ -36,12 +37,15 @@ func newRecorder(t *testing.T, resp func(method, path string) (int, string)) *re
 		r.asked = append(r.asked, strings.TrimSpace(fmt.Sprintf("%s %s %s:%s %s", q.Method, q.URL.RequestURI(), user, password, body)))
 		r.mu.Unlock()
 		status, text := r.respond(q.Method, q.URL.Path)
-		if strings.Contains(text, `"next_offset"`) && status == http.StatusGone {
+		switch {
+		case strings.Contains(text, `"next_offset"`) && status == http.StatusGone:
 			w.Header().Set("X-Narad-Error-Code", "offset_gone")
+		case status == http.StatusConflict:
+			w.Header().Set("X-Narad-Error-Code", "conflict")
+		case status >= http.StatusBadRequest && strings.HasPrefix(text, `{"error"`):
+			w.Header().Set("X-Narad-Error-Code", "test")
 		}
-		if status == http.StatusConflict {
-			w.Header().Set("X-Narad-Error-Code", "conflict") // the body may have fields besides the text
-		}
+		text = testframes.Convert(q.Header, w.Header(), text)
 		w.WriteHeader(status)
 		io.WriteString(w, text)
 	}))

@@ -1,10 +1,8 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"narad/client"
@@ -49,8 +47,8 @@ func (a *app) clientWithAttempts(l login.Login, attempts int) (*client.Client, e
 
 // withAdvice adds a remedy to common errors.
 func withAdvice(err error) error {
-	if isUnknownRoute(err) {
-		return fmt.Errorf("%w; it may run an older release, or --server may be wrong", err)
+	if hasCode(err, "route_not_found") {
+		return fmt.Errorf("%w; check --server, and that it runs this release", err)
 	}
 	return login.WithAdvice(err)
 }
@@ -59,17 +57,4 @@ func withAdvice(err error) error {
 func hasCode(err error, code broker.Code) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	return ok && e.Code == string(code)
-}
-
-// isUnknownRoute reports whether err is a 404 for the route itself, rather than for a topic or
-// another object that the request names.
-func isUnknownRoute(err error) bool {
-	e, ok := errors.AsType[*client.Error](err)
-	if !ok || e.Status != http.StatusNotFound {
-		return false
-	}
-	if e.Code == "" { // an older release uses JSON only for a missing object
-		return !json.Valid(e.Body)
-	}
-	return e.Code == "route_not_found"
 }

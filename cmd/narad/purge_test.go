@@ -33,7 +33,7 @@ func TestPurgeCommand(t *testing.T) {
 	}{
 		{503, `{"error":"no leader"}`, "may have been purged"},
 		{409, `{"error":"use force to abandon them","lag_messages":1}`, "--abandon"},
-		{404, "404 page not found\n", "older release"},
+		{404, "404 page not found\n", "does not seem to be from Narad"},
 	} {
 		r := newRecorder(t, always(c.status, c.body))
 		require.Contains(t, narad("", "-s", r.url, "topic", "purge", "t", "-f").stderr, c.want)

@@ -94,9 +94,9 @@ func TestErrorsAreRecognizedByCode(t *testing.T) {
 	assert.Equal(t, 1, requests, "it tried to create the topic")
 
 	stderr, _ = responding(404, "route_not_found", "reworded")
-	assert.Contains(t, stderr, "older release")
+	assert.Contains(t, stderr, "check --server")
 	stderr, _ = responding(404, "topic_not_found", "404 page not found")
-	assert.NotContains(t, stderr, "older release")
+	assert.NotContains(t, stderr, "check --server")
 }
 
 // An edit that is rejected for its schema creates no dead-letter topic.

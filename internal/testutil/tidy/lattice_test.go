@@ -134,6 +134,7 @@ NONE < server/sqs/clienttest # it has only tests, which treat the server as a bl
 NONE < server/compattest # it has only tests
 NONE < deploy/test # it has only tests, which treat the server as a black box
 internal/invariant < internal/testutil/testsize # only tests import it
+internal/frames < internal/testutil/testframes # only tests import it
 NONE < internal/testutil/docgen # only tests import it
 NONE < docs/site # it reads only pages
 NONE < docs # its tests run the commands in the pages
@@ -167,6 +168,7 @@ sim/disk # Export writes an image to a real directory
 sim/faultdisk # mounts a file system
 internal/testutil/testcluster, sim/torture, sim/crash, sim/crash/serve, deploy/test/app # start, load and kill processes
 sim/live # runs the commands of its user
+internal/testutil/testframes # edits HTTP headers
 internal/testutil/testsize # reads the environment
 internal/testutil/docgen, docs/site # read and write pages
 `
