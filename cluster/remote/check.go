@@ -7,7 +7,10 @@ import (
 	"narad/internal/metastore"
 )
 
-// Capabilities describes what a remote cluster's batch produce supports.
+// maxBatch is the most messages that a batch produce takes.
+const maxBatch = 1000
+
+// Capabilities describes a remote cluster's batch produce. All that pass a check have the same.
 type Capabilities struct {
 	MaxMessages int  `json:"max_messages"`
 	Zstd        bool `json:"zstd"`
@@ -24,11 +27,11 @@ type Verdict struct {
 
 // check queries a remote cluster about itself and one topic. It stores nothing there.
 type check struct {
-	peer    *peer
-	scope   *scope
-	topic   string
-	tracked bool         // the parent is tracked
-	Can     Capabilities // zero if not known yet
+	peer       *peer
+	scope      *scope
+	topic      string
+	tracked    bool // the parent is tracked
+	mayProduce bool // a check has shown that the user may produce to the topic
 	// found is the remote's description of the topic. describe sets it.
 	found struct {
 		ID       string
@@ -158,8 +161,8 @@ func (c *check) fits(store metastore.Store, source string) *Failure {
 	return nil
 }
 
-// keepsFields checks that a tracked parent has a tracked target. An older server reports no topic
-// as tracked, and would silently ignore IDs, headers and delays.
+// keepsFields checks that a tracked parent has a tracked target. A plain one refuses IDs, headers
+// and delays.
 func (c *check) keepsFields() *Failure {
 	if c.tracked && !c.found.Tracked {
 		return notTracked(c.topic)
@@ -168,8 +171,8 @@ func (c *check) keepsFields() *Failure {
 }
 
 func notTracked(topic string) *Failure {
-	return Failf(TargetNotTracked, "the parent is tracked, so %s must be too: set tracked on it, "+
-		"after upgrading the remote if necessary", topic)
+	return Failf(TargetNotTracked, "the parent is tracked, so %s must be too: set tracked on it",
+		topic)
 }
 
 // noLoop rejects a target that forwards its records, because they could loop forever.
@@ -189,45 +192,26 @@ func (c *check) noLoop() *Failure {
 	return nil
 }
 
-// produces checks that the user may produce to the topic, and sets c.Can. It sends an empty batch,
-// which stores nothing, and which a server rejects with 400 only after checking the grant.
+// produces checks that the user may produce to the topic. It sends an empty batch, which stores
+// nothing, and which a server rejects with 400 only after checking the grant.
 func (c *check) produces() *Failure {
-	if c.Can.MaxMessages > 0 { // known from an earlier check
+	if c.mayProduce {
 		return nil
 	}
 
 	empty, _ := encode(nil, 0)
-	q := c.peer.request(batchPath(c.topic), empty)
-	plain, f := c.peer.do(c.scope, q)
+	r, f := c.peer.do(c.scope, c.peer.request(batchPath(c.topic), empty))
 	if f != nil {
 		return f
 	}
 	// A 404 with an error message is about the topic, not the endpoint.
-	unknownPath := plain.Status == 404 && plain.errorText() == ""
+	unknownPath := r.Status == 404 && r.errorText() == ""
 	switch {
-	case plain.Status == 405, unknownPath:
+	case r.Status == 405, unknownPath:
 		return Failf(NoBatchProduce, "the remote has no batch produce endpoint")
-	case plain.Status != 400:
-		return plain.failure()
+	case r.Status != 400:
+		return r.failure()
 	}
-	return c.learnCapabilities(q, plain.errorText())
-}
-
-// learnCapabilities sets c.Can by repeating the empty batch q with compression. A server that
-// rejects it with plainError again has decompressed it, and so supports zstd and batches of 1000.
-func (c *check) learnCapabilities(q Request, plainError string) *Failure {
-	q.Body = compress(q.Body)
-	q.Zstd = true
-	packed, f := c.peer.do(c.scope, q)
-	switch {
-	case f != nil:
-		return f
-	case packed.Status != 400 && packed.Status != 415:
-		return packed.failure()
-	case packed.errorText() == plainError:
-		c.Can = Capabilities{MaxMessages: 1000, Zstd: true}
-	default:
-		c.Can = Capabilities{MaxMessages: 100}
-	}
+	c.mayProduce = true
 	return nil
 }

@@ -75,7 +75,7 @@ func TestChecksRefuseAnAttach(t *testing.T) {
 	})
 }
 
-// Each of a thorough check's six requests fails in turn.
+// Each of a thorough check's five requests fails in turn.
 func TestEveryRequestOfACheckCounts(t *testing.T) {
 	run(t, one, func(r *rig) {
 		r.topic = `{"id":"one","children":["local"]}`
@@ -90,13 +90,12 @@ func TestEveryRequestOfACheckCounts(t *testing.T) {
 			}
 			return r.test("copy", "orders")
 		}
-		for step := range 6 {
+		for step := range 5 {
 			require.ErrorContains(t, testWith(step, 0), "unavailable: ", step)
 			require.ErrorContains(t, testWith(step, 503), "unavailable: ", step)
 			require.ErrorContains(t, testWith(step, 200), "edge: ", step)
 		}
 		require.ErrorContains(t, testWith(4, 405), "no_batch_produce: ")
-		require.NoError(t, testWith(5, 415), "a server without zstd")
 	})
 }
 

@@ -218,7 +218,10 @@ func (m *Remotes) probe(q *Probe) (v Verdict) {
 	c.scope.close()
 	running.Wait()
 
-	v.TargetID, v.Can = c.found.ID, c.Can
+	v.TargetID = c.found.ID
+	if c.mayProduce {
+		v.Can = Capabilities{MaxMessages: maxBatch, Zstd: true}
+	}
 	if v.Failure == errStopping {
 		v.Failure = Failf(Unavailable, "the remote did not respond within %v", checkTimeout)
 	}

@@ -162,20 +162,15 @@ func TestBlockedAndSkipped(t *testing.T) {
 	}
 }
 
-// A link too slow for a large request gets smaller ones. An older server gets at most 100 messages,
-// uncompressed.
-func TestSlowLinkToAnOlderServer(t *testing.T) {
+// A link too slow for a large request gets smaller ones.
+func TestSlowLink(t *testing.T) {
 	run(t, one, func(r *rig) {
 		r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
-			switch {
-			case len(q.Body) > 70<<10:
+			if len(q.Body) > 70<<10 {
 				return remote.Response{}
-			case q.Zstd || len(messagesOf(q)) > 100:
-				return respond(400, "what?")
 			}
 			return serve()
 		}
-		require.NoError(t, r.update(remote.Edit{Limits: []byte(`{"compression":"zstd"}`)}))
 		r.attach(1)
 		r.produce(90, 5000)
 		r.produce(900, 0)

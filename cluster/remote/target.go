@@ -24,10 +24,9 @@ type target struct {
 	peer    *peer // nil: the remote is missing
 	tracked bool  // the parent is tracked
 
-	verified   bool     // records may be sent
-	failure    *Failure // specific to this link
-	outage     outage   // of the checks that failed for this link alone
-	can        Capabilities
+	verified   bool         // records may be sent
+	failure    *Failure     // specific to this link
+	outage     outage       // of the checks that failed for this link alone
 	verifiedAt int64        // Unix seconds
 	checkAt    env.Instant  // when the next check is due; 0 means at once
 	checking   bool         // a check is running
@@ -88,9 +87,7 @@ func (t *target) dueLocked() env.Instant {
 func (t *target) beginCheckLocked() func() {
 	p, link := t.peer, t.link
 	c := &check{peer: p, scope: &t.m.scope, topic: link.Topic, tracked: t.tracked}
-	if t.verified {
-		c.Can = t.can // known capabilities are not tested again
-	}
+	c.mayProduce = t.verified
 	// A probe is the only check that runs against a failing or unproven remote (M4).
 	probe := p.gate.closedBy != nil || !p.gate.proven
 	t.checking = true
@@ -109,7 +106,7 @@ func (t *target) beginCheckLocked() func() {
 		// A check that began before an outage proves nothing about the time after it.
 		predatesOutage := !probe && p.gate.closedBy != nil
 		if sameSubject && !predatesOutage && f != errStopping {
-			t.endCheckLocked(c.Can, f)
+			t.endCheckLocked(f)
 		}
 		t.m.wakeAllLocked()
 	}
@@ -124,7 +121,7 @@ func (m *Remotes) wakeAllLocked() {
 }
 
 // endCheckLocked applies a check's result to the link and its remote. f is nil if it passed.
-func (t *target) endCheckLocked(can Capabilities, f *Failure) {
+func (t *target) endCheckLocked(f *Failure) {
 	p := t.peer
 	p.noteContactLocked(f)
 	if f != nil {
@@ -149,7 +146,6 @@ func (t *target) endCheckLocked(can Capabilities, f *Failure) {
 	t.verified = true
 	t.verifiedAt = t.m.unixNow()
 	t.failure = nil
-	t.can = can
 	t.checkAt = t.m.env.Now().Add(time.Duration(p.Limits.CheckIntervalMs) * time.Millisecond)
 }
 
@@ -221,9 +217,9 @@ func (t *target) tryAwait() (_ *peer, _ *Failure, checked *env.Event) {
 	return nil, nil, checked
 }
 
-// requestLimits returns the limits for the next request, or a failure if p can no longer be used.
+// requestBytes returns the size limit of the next request, or a failure if p can no longer be used.
 // tracked says whether the records have fields.
-func (t *target) requestLimits(p *peer, tracked bool) (can Capabilities, bytes int, f *Failure) {
+func (t *target) requestBytes(p *peer, tracked bool) (bytes int, f *Failure) {
 	t.m.mu.Lock()
 	defer t.m.mu.Unlock()
 	t.m.followLocked()
@@ -234,5 +230,5 @@ func (t *target) requestLimits(p *peer, tracked bool) (can Capabilities, bytes i
 	case !t.verified, t.peer != p, tracked && !t.tracked:
 		f = cmp.Or(t.obstacleLocked(), errUnverified)
 	}
-	return t.can, p.chunkBytes, f
+	return p.chunkBytes, f
 }
