@@ -125,14 +125,12 @@ type Log struct {
 
 // Security configures authentication and TLS between nodes.
 type Security struct {
-	Enabled                bool
-	TLSCertFile            string
-	TLSKeyFile             string
-	TLSCAFile              string
-	TLSOptional            bool
-	AllowPlaintextRaft     bool
-	AllowInsecureCluster   bool
-	AllowLegacyClusterAuth bool
+	Enabled              bool
+	TLSCertFile          string
+	TLSKeyFile           string
+	TLSCAFile            string
+	TLSOptional          bool
+	AllowInsecureCluster bool
 }
 
 // Remotes restricts the remote clusters that this one may copy messages to.

@@ -249,9 +249,17 @@ func TestFileIsStrict(t *testing.T) {
 		require.Len(t, found, 1, "%s: %q", c.text, found)
 		require.Contains(t, found[0], c.wantMsg)
 	}
-	l, err := load(file(`{"storage":{"high_watermark_sync_interval_ms":5}}`))
+}
+
+func TestRemovedSettingsOnlyWarn(t *testing.T) {
+	from := file(`{"security":{"allow_plaintext_raft":false}}`)
+	from.Environ = append(from.Environ, "NARAD_SECURITY_ALLOW_LEGACY_CLUSTER_AUTH=true")
+	l, err := load(from)
 	require.NoError(t, err)
-	require.Equal(t, []string{"storage.high_watermark_sync_interval_ms (from the file narad.json, line 1) has no effect"}, l.Warnings)
+	require.Equal(t, []string{
+		"security.allow_plaintext_raft (from the file narad.json, line 1) is not a setting; delete it",
+		"NARAD_SECURITY_ALLOW_LEGACY_CLUSTER_AUTH is not a setting; unset it",
+	}, l.Warnings)
 }
 
 func TestListOfOneNumberCanBeTypedAsPrinted(t *testing.T) {

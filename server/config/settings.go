@@ -281,16 +281,9 @@ var settings = []setting{
 		func(c *Config) *bool { return &c.Security.TLSOptional }, false).
 		means("Also accept nodes that have no certificate. Set it only while you " +
 			"[introduce certificates](../operations/tls.md#certificates-between-nodes)."),
-	boolean("security.allow_plaintext_raft", "NARAD_SECURITY_ALLOW_PLAINTEXT_RAFT",
-		func(c *Config) *bool { return &c.Security.AllowPlaintextRaft }, false).
-		means("Has no effect: all connections between nodes use TLS."),
 	boolean("security.allow_insecure_cluster", "NARAD_SECURITY_ALLOW_INSECURE_CLUSTER",
 		func(c *Config) *bool { return &c.Security.AllowInsecureCluster }, false).
 		means("Let a node with peers start without `NARAD_CLUSTER_SECRET`, if security is off."),
-	boolean("security.allow_legacy_cluster_auth", "NARAD_SECURITY_ALLOW_LEGACY_CLUSTER_AUTH",
-		func(c *Config) *bool { return &c.Security.AllowLegacyClusterAuth },
-		false).
-		means("Has no effect: nodes have only one authentication scheme."),
 
 	list("remotes.allowed_hosts", "NARAD_REMOTES_ALLOWED_HOSTS",
 		func(c *Config) *[]string { return &c.Remotes.AllowedHosts },
@@ -353,8 +346,12 @@ var constants = map[string]string{
 	"storage.ingress_wal_sync_interval": "10 ms",
 }
 
-// inert lists keys from older releases that are accepted but ignored.
-var inert = map[string]bool{"storage.high_watermark_sync_interval_ms": true}
+// removed lists keys and variables that get a warning instead of an error. The sample file has had
+// both keys, so refusing them would stop most nodes at their upgrade.
+var removed = map[string]bool{
+	"security.allow_plaintext_raft": true, "NARAD_SECURITY_ALLOW_PLAINTEXT_RAFT": true,
+	"security.allow_legacy_cluster_auth": true, "NARAD_SECURITY_ALLOW_LEGACY_CLUSTER_AUTH": true,
+}
 
 // foreign lists environment variables used by the CLI or by tests. The server ignores them
 // silently.

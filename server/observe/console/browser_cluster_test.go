@@ -33,7 +33,7 @@ func TestClusterInABrowser(t *testing.T) {
 	binary, err := testcluster.Binary()
 	require.NoError(t, err)
 	cluster, err := testcluster.Launch(testcluster.Config{Binary: binary, Dir: t.TempDir(), Nodes: 3, Env: []string{
-		"NARAD_SECURITY_ENABLED=true", "NARAD_SECURITY_ALLOW_PLAINTEXT_RAFT=true", "NARAD_ADMIN_PASSWORD=" + password,
+		"NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD=" + password,
 	}})
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)

@@ -25,7 +25,7 @@ func newListTest(t *testing.T) consoleTest {
 	binary, err := testcluster.Binary()
 	require.NoError(t, err)
 	cluster, err := testcluster.Launch(testcluster.Config{Binary: binary, Dir: t.TempDir(), Nodes: 1, Env: []string{
-		"NARAD_SECURITY_ENABLED=true", "NARAD_SECURITY_ALLOW_PLAINTEXT_RAFT=true", "NARAD_ADMIN_PASSWORD=" + password,
+		"NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD=" + password,
 	}})
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
