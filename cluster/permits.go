@@ -8,7 +8,6 @@ import (
 	"narad/engine/dispatch"
 	"narad/engine/private"
 	"narad/engine/routing"
-	"narad/internal/metastore"
 )
 
 // A topic's limits on concurrency and rate apply to all its partitions together. The owner of
@@ -84,7 +83,7 @@ func (n *Node) missingPartitions() (missing []MissingPartition) {
 			down[p] = owner != n.ID() && (!m.Alive() || n.calls.Unreachable(owner))
 		}
 		blockers := n.Engine.LimitBlockedBy(name, func(p int32) bool { return int(p) < len(down) && down[p] })
-		if down[0] && state.Knows(metastore.LevelTopicLimits) == nil {
+		if down[0] {
 			blockers = []int32{0} // the grantor
 		}
 		for _, p := range blockers {

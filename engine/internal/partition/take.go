@@ -473,11 +473,7 @@ func (p *Partition) OpenFilled(quick bool) error {
 func (p *Partition) Available() int {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	n := p.due()
-	if n == 0 {
-		return 0
-	}
-	return min(n, p.topic.Throttle().LeftOfShare(p.index))
+	return p.due()
 }
 
 // due returns how many reservations the caps allow now. It requires p.queue.mu.

@@ -50,12 +50,11 @@ func (t *Throttle) Follow(s *metastore.Topic) {
 	if s.Rate.IsSet() {
 		limits.Interval, limits.Burst = s.Rate.Interval(), s.Burst()
 	}
+	t.SetLimits(limits)
 	if t.shared.opts.Cluster == nil {
-		t.SetLimits(limits, false)
 		return
 	}
 	state := t.shared.meta.State()
-	t.SetLimits(limits, state.Knows(metastore.LevelTopicLimits) != nil)
 	if placement := state.Placement(s.Name); t.IsActive() && placement.Len() > 0 {
 		now := placement.Of(0)
 		t.mu.Lock()

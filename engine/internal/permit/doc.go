@@ -32,5 +32,5 @@
 // partition with due messages, or in a fair topic as many as the weights of its waiting keys.
 //
 // limiter.go has the side of the partitions, holder.go that of a node which reports, and grantor.go
-// that of the grantor. shares.go is for a cluster that is being upgraded.
+// that of the grantor.
 package permit

@@ -40,11 +40,6 @@ type Partition struct {
 	ServedFrom, ServedUntil env.Instant
 }
 
-type localPartition struct {
-	Partition
-	pacer pace.Pacer // see shares.go
-}
-
 // Limiter decides whether one node may lease a message of one topic. It is safe for concurrent use.
 // Its lock is ordered after those of the partitions.
 type Limiter struct {
@@ -53,12 +48,11 @@ type Limiter struct {
 	active    atomic.Bool
 	batch     atomic.Int32 // the size of the latest consume
 
-	mu       sync.Mutex // guards the fields below
-	limits   routing.TopicLimits
-	byShares bool
-	parts    []localPartition // kept up to date only while it is active
-	grantor  *grantor         // nil unless partition 0 is here
-	holder   holder           // used otherwise
+	mu      sync.Mutex // guards the fields below
+	limits  routing.TopicLimits
+	parts   []Partition // kept up to date only while it is active
+	grantor *grantor    // nil unless partition 0 is here
+	holder  holder      // used otherwise
 	// editedAt is when an edit gave the topic its first limit, or env.Forever.
 	editedAt env.Instant
 
@@ -89,28 +83,26 @@ func NewLimiter(host Host, inCluster bool) *Limiter {
 // IsActive reports whether the topic has a concurrency or a rate. It takes no lock.
 func (l *Limiter) IsActive() bool { return l.active.Load() }
 
-// SetLimits applies the topic's settings; for byShares, see shares.go. If the limiter has become
-// active by that, the caller must then call Update for every partition.
-func (l *Limiter) SetLimits(limits routing.TopicLimits, byShares bool) {
+// SetLimits applies the topic's settings. If the limiter has become active by that, the caller must
+// then call Update for every partition.
+func (l *Limiter) SetLimits(limits routing.TopicLimits) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if limits == l.limits && byShares == l.byShares {
+	if limits == l.limits {
 		return
 	}
 	now := l.host.Now()
 	active := limits.Concurrency > 0 || limits.Interval > 0
 	if isEdit := l.limits.Partitions > 0; isEdit && active && !l.IsActive() {
 		l.editedAt = now
-	} else if byShares != l.byShares {
-		l.editedAt = env.Forever
 	}
-	l.limits, l.byShares = limits, byShares
+	l.limits = limits
 	l.active.Store(active)
 	if !active {
 		l.parts, l.short = nil, false
 	}
 	for active && len(l.parts) < limits.Partitions {
-		l.parts = append(l.parts, localPartition{})
+		l.parts = append(l.parts, Partition{})
 	}
 	if l.grantor != nil {
 		l.grantor.setLimits(limits)
@@ -127,22 +119,13 @@ func (l *Limiter) Update(partition int32, to Partition) {
 	if !to.Here {
 		to = Partition{}
 	}
-	if int(partition) >= len(l.parts) || l.parts[partition].Partition == to {
+	if int(partition) >= len(l.parts) || l.parts[partition] == to {
 		return
 	}
-	now, p := l.host.Now(), &l.parts[partition]
-	from := p.Partition
-	p.Partition = to
-	if to.ServedFrom != from.ServedFrom || !from.Here {
-		p.pacer = pace.Empty(to.ServedFrom)
-	}
+	now, from := l.host.Now(), l.parts[partition]
+	l.parts[partition] = to
 	isCounted := func(p Partition) bool { return p.Leases != routing.Uncounted }
 	switch {
-	case l.byShares:
-		if l.limits.Concurrency > 0 && to.Leases < from.Leases {
-			l.host.Notify()
-		}
-		return
 	case to.Here != from.Here || to.Epoch != from.Epoch || isCounted(to) != isCounted(from):
 		l.rearrange(now)
 	case l.grantor != nil:
@@ -159,7 +142,7 @@ func (l *Limiter) Update(partition int32, to Partition) {
 func (l *Limiter) rearrange(now env.Instant) {
 	l.holder.void()
 	l.last = lastLease{}
-	if !l.IsActive() || l.byShares || !l.parts[0].Here {
+	if !l.IsActive() || !l.parts[0].Here {
 		l.grantor = nil
 	} else if first := l.parts[0]; l.grantor == nil || l.grantor.epoch != first.Epoch {
 		l.grantor = newGrantor(first.Epoch, l.limits, l.host.Ticket, now)
@@ -226,9 +209,6 @@ func (l *Limiter) Lease(partition int32, reserve Reserve) (allowed bool) {
 	}
 	if int(partition) >= len(l.parts) {
 		return false // SetLimits is about to add it, and notifies the consumers
-	}
-	if l.byShares {
-		return l.leaseFromShare(partition, now, reserve)
 	}
 
 	defer l.react(now)
@@ -297,7 +277,7 @@ func (l *Limiter) Allow(due, promised int) int {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.IsActive() || l.byShares {
+	if !l.IsActive() {
 		return due
 	}
 	now := l.host.Now()
@@ -340,7 +320,7 @@ func (l *Limiter) toOpen() (partitions []int32) {
 
 // react ends every change. It notifies the consumers that can go on, and schedules the next round.
 func (l *Limiter) react(now env.Instant) {
-	if !l.IsActive() || l.byShares {
+	if !l.IsActive() {
 		return
 	}
 	if usable := l.usable(now); l.short && usable > l.shortAt {
@@ -376,9 +356,6 @@ func (l *Limiter) Reached(partition int32) (noPlace, noToken bool) {
 	switch h := &l.holder; {
 	case int(partition) >= len(l.parts):
 		return false, false
-	case l.byShares:
-		tokens := l.parts[partition].pacer.Tokens(l.shareOfRate(), now.Add(2*minAlarmGap))
-		return l.shareOfPlaces(partition) <= 0, tokens == 0
 	case l.grantor != nil:
 		l.grantor.expire(now)
 		noPlace, noToken = l.grantor.reached(now)

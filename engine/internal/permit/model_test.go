@@ -93,7 +93,7 @@ func (m *model) start(id int) {
 	n := &modelNode{model: m, id: id, grantor: m.parts[0].owner}
 	n.limiter = NewLimiter(n, true)
 	m.nodes[id] = n
-	n.limiter.SetLimits(m.limits, false)
+	n.limiter.SetLimits(m.limits)
 	for i, p := range m.parts {
 		if p.owner == id {
 			m.arrive(i)
@@ -440,22 +440,4 @@ func TestLateReplyIsVoid(t *testing.T) {
 		h.receive(routing.Permits{Status: routing.PermitsGranted, Count: 1}, sent.Add(delay))
 		require.Equal(t, delay < Lifetime, h.usable(sent.Add(delay)) > 0, delay)
 	}
-}
-
-// While a member has an older release, each partition keeps to the share that it would have there.
-func TestSharesDuringAnUpgrade(t *testing.T) {
-	limits := routing.TopicLimits{Concurrency: 5, Interval: 10 * time.Millisecond, Burst: time.Second, Partitions: 3}
-	m := newModel(t, 1, limits, 1, 0, 1)
-	m.jobTime = func() time.Duration { return time.Second }
-	for _, n := range m.nodes {
-		n.limiter.SetLimits(limits, true)
-	}
-	m.run(10500 * time.Millisecond)
-	require.Equal(t, []int{2, 1}, []int{m.parts[0].leases, m.parts[2].leases})
-
-	for _, n := range m.nodes { // they learn of the last upgrade one by one
-		n.limiter.SetLimits(limits, false)
-		m.run(5 * time.Second)
-	}
-	m.requireFullUse()
 }

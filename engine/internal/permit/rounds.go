@@ -112,7 +112,7 @@ func (l *Limiter) ToOpen() []int32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unseen = false
-	if l.byShares || l.host.Now() < l.retryAt {
+	if l.host.Now() < l.retryAt {
 		return nil
 	}
 	return l.toOpen()
@@ -127,8 +127,6 @@ func (l *Limiter) BeginRound(b Backlog) (round Round) {
 	l.running, l.scheduledAt = true, env.Forever
 	switch {
 	case !l.IsActive():
-	case l.byShares:
-		l.host.Notify()
 	case l.grantor != nil:
 		l.beganAt, l.dueAt = now, env.Forever
 		return l.grantorsRound(b, now)
@@ -252,7 +250,7 @@ func (l *Limiter) Outlook() (again, pending bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.host.Now()
-	if !l.IsActive() || l.byShares || now >= l.wantedUntil {
+	if !l.IsActive() || now >= l.wantedUntil {
 		return false, false
 	}
 	if !l.short {
