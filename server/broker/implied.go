@@ -5,31 +5,31 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/internal/metastore"
 )
 
-// impliedRetry is the wait before RunLimitUpgrades tries again to change a topic.
-const impliedRetry = 5 * time.Second
+// migrationRetry is the wait before MigrateLimitedTopics tries again to change a topic.
+const migrationRetry = 5 * time.Second
 
-// RunLimitUpgrades turns on what their limits imply in the topics that an older release has limited
-// by an edit (LIM-08). It watches the metastore, because older members can make more of them until
-// the upgrade is over. They understand the change, and several nodes may make it at once. It
-// returns when the broker stops.
-func (b *Broker) RunLimitUpgrades() {
-	changed := b.Env().NewWaiter()
-	defer b.queue.Metastore().Watch(changed.Unpark)()
-	defer b.Env().OnDone(b.stopping, changed.Unpark)()
+// MigrateLimitedTopics turns on what their limits imply in the topics that lack it (LIM-08). An
+// edit by a member below metastore.LevelExpire leaves such topics, so it waits until there is no
+// such member. It returns when it has changed them all, or when the broker stops. Several nodes may
+// run it at once.
+func (b *Broker) MigrateLimitedTopics() {
+	wake := b.Env().NewWaiter()
+	defer b.queue.Metastore().Watch(wake.Unpark)()
+	defer b.Env().OnDone(b.stopping, wake.Unpark)()
 
-	for !b.Stopping() {
-		next := env.Forever
-		if !b.upgradeLimitedTopics() {
-			next = b.Env().Now().Add(impliedRetry)
-		}
-		changed.ParkUntil(next)
+	for !b.Stopping() && b.state().Knows(metastore.LevelExpire) != nil {
+		wake.ParkUntil(env.Forever)
+	}
+	for !b.Stopping() && !b.turnOnImplied() {
+		wake.ParkUntil(b.Env().Now().Add(migrationRetry))
 	}
 }
 
-// upgradeLimitedTopics reports whether every topic now has what its limits imply.
-func (b *Broker) upgradeLimitedTopics() (done bool) {
+// turnOnImplied reports whether every topic now has what its limits imply.
+func (b *Broker) turnOnImplied() (done bool) {
 	done = true
 	for t := range b.state().AllTopics() {
 		patch, lacks := engine.Private.MissingImplied(t)

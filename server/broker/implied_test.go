@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"sync"
 	"testing"
 	"time"
 
@@ -23,14 +22,9 @@ func TestLimitedTopicsAreUpgraded(t *testing.T) {
 	limit("burst", engine.TopicPatch{Burst: new(time.Second)})
 	limit("concurrency", engine.TopicPatch{Concurrency: new(5)})
 	limit("huge", engine.TopicPatch{Concurrency: new(5), MaxInFlight: new(engine.MaxDurableLeases + 1)})
-
-	var upgrades sync.WaitGroup
-	upgrades.Go(r.RunLimitUpgrades)
-	defer upgrades.Wait()
-	defer r.Stop()
 	limit("rate", engine.TopicPatch{Rate: &engine.Rate{N: 1, Per: time.Second}})
 
-	require.Eventually(t, func() bool { return r.engine.IsTracked("rate") }, time.Minute, time.Millisecond)
+	r.MigrateLimitedTopics()
 	for name, want := range map[string][2]bool{
 		"burst": {false, false}, "concurrency": {true, true}, "huge": {true, false}, "rate": {true, false},
 	} {

@@ -168,7 +168,7 @@ func (n *daemon) run(ctx context.Context) (err error) {
 		return nil
 	})
 	others.Go(func() error {
-		n.broker.RunLimitUpgrades()
+		n.broker.MigrateLimitedTopics()
 		return nil
 	})
 	others.Go(func() error {
