@@ -179,21 +179,6 @@ func TestAckFromDisconnectedClient(t *testing.T) {
 	})
 }
 
-// FWD-15, FWD-16, Q-55
-func TestOwnerWithoutAckBatch(t *testing.T) {
-	withAcks(t, 1, func(s *ackScript) {
-		s.Owner("a", 1).Node.Calls().Handle(wire.OpAckBatch, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
-			return nil, wire.Errorf(wire.Refused, "unsupported rpc operation")
-		})
-		for _, tried := range []int{1, 1, 2} {
-			s.ackAll(s.leases(1, 40))
-			require.Equal(t, []error{nil, nil}, s.batch(s.leases(1, 2)...))
-			require.Equal(t, tried, s.calls[wire.OpAckBatch])
-			s.Sleep(rpc.RefusalMemory / 2)
-		}
-	})
-}
-
 // FWD-17, FWD-18, FWD-21, Q-38
 func TestClientBatchIsSplitByOwner(t *testing.T) {
 	withAcks(t, 0, func(s *ackScript) {

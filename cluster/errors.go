@@ -61,17 +61,8 @@ func fromOwner(err error) error {
 	}
 	for _, s := range statuses {
 		if s.status == status {
-			return &textError{err.Error(), s.err}
+			return private.WithText(err.Error(), s.err)
 		}
 	}
 	return err
 }
-
-// textError wraps a sentinel error but replaces its message.
-type textError struct {
-	text string
-	kind error
-}
-
-func (e *textError) Error() string { return e.text }
-func (e *textError) Unwrap() error { return e.kind }

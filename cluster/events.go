@@ -18,8 +18,5 @@ type AckBatchSent struct {
 	Results []error // one per ack
 }
 
-// AckBatchRefused reports an owner that does not support batched acks.
-type AckBatchRefused struct{ Owner string }
-
 // AckGivenUp reports a queued ack that was withdrawn before it was sent.
 type AckGivenUp struct{ Owner string }

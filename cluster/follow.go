@@ -10,6 +10,7 @@ import (
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env"
 	"narad/internal/metastore"
 )
@@ -177,7 +178,7 @@ func (n *Node) AwaitMembers(version uint64) error {
 	if len(rest) > 0 {
 		text := fmt.Sprintf("the members %v have not applied the topic's deletion or purge yet; "+
 			"the change may still be applied", rest)
-		return &textError{text, metastore.ErrUncertain}
+		return private.WithText(text, metastore.ErrUncertain)
 	}
 	return nil
 }

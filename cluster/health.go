@@ -7,6 +7,7 @@ import (
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/engine/private"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 )
@@ -22,7 +23,7 @@ const pingTimeout = reportWait * 3 / 4
 var (
 	// The cause names files, so it goes to the log only.
 	errIngressFailed = errors.New("the ingress WAL has failed; produces fail until the server is restarted")
-	errFull          = &textError{"the disk is nearly full; produces fail until space is freed", engine.ErrDiskFull}
+	errFull          = private.WithText("the disk is nearly full; produces fail until space is freed", engine.ErrDiskFull)
 	errNoHeartbeat   = errors.New("the leader has not acknowledged a heartbeat from this node")
 )
 
@@ -99,7 +100,7 @@ func (n *Node) Degraded() (codes []string) {
 
 // pollPeerSpace updates peerHasRoom in the background, because Ready must not block.
 func (n *Node) pollPeerSpace() {
-	hasRoom := func(s Status) bool { return s.NotReady == "" && s.HasRoom }
+	hasRoom := func(s Status) bool { return s.NotReady == "" && !s.DiskFull }
 	n.peerHasRoom.Store(n.diskFull() && n.anyPeer(hasRoom))
 }
 
@@ -133,8 +134,8 @@ func (n *Node) serveLinks(*rpc.Request) (wire.Message, error) {
 	return &wire.Report{Value: new(n.checkLinks())}, nil
 }
 
-// brokenLinksOf asks a member to check its links. It returns nil if the member runs an older
-// release or does not respond; the status request reports the latter.
+// brokenLinksOf asks a member to check its links. It returns nil if the member does not respond,
+// which the status request reports.
 func (n *Node) brokenLinksOf(id string) (broken []BrokenLink) {
 	if id == n.ID() {
 		return n.checkLinks()

@@ -180,7 +180,7 @@ func (n *Node) expectsNewOwner(at dispatch.Address, err error) bool {
 		t, _ := n.State().Topic(at.Topic)
 		return t.Replicas > 1
 	}
-	return errors.Is(err, engine.ErrUnavailable) && err != errOlderOwner
+	return errors.Is(err, engine.ErrUnavailable)
 }
 
 // advance moves c past a partition's result. The zero result ends the partition.

@@ -117,7 +117,7 @@ func (m machine) Mend(sources []group.Fetch) error {
 func (m machine) Fill(fetch group.Fetch) error {
 	err := m.Replica.Fill(fromSource(fetch))
 	if errors.Is(err, routing.ErrPartlyFilled) {
-		return &textError{err.Error(), group.ErrPartlyFilled}
+		return private.WithText(err.Error(), group.ErrPartlyFilled)
 	}
 	return err
 }
@@ -127,7 +127,7 @@ func fromSource(fetch group.Fetch) routing.Fetch {
 	return func(request []byte) ([]byte, error) {
 		reply, err := fetch(request)
 		if errors.Is(err, group.ErrSourceDamaged) {
-			return nil, &textError{err.Error(), routing.ErrSourceDamaged}
+			return nil, private.WithText(err.Error(), routing.ErrSourceDamaged)
 		}
 		return reply, err
 	}
@@ -149,9 +149,9 @@ func (m machine) RemoveAside() error { return toGroup(m.Replica.RemoveAside()) }
 func toGroup(err error) error {
 	switch {
 	case errors.Is(err, routing.ErrReplicaDamaged):
-		return &textError{err.Error(), errors.Join(group.ErrDamaged, err)}
+		return private.WithText(err.Error(), errors.Join(group.ErrDamaged, err))
 	case errors.Is(err, routing.ErrNotReady):
-		return &textError{err.Error(), group.ErrRetry}
+		return private.WithText(err.Error(), group.ErrRetry)
 	}
 	return err
 }
@@ -218,7 +218,7 @@ func fromGroup(err error) error {
 	case errors.Is(err, group.ErrTooLarge):
 		return fmt.Errorf("%w: %w", engine.ErrInvalid, err)
 	case status == wire.Conflict:
-		return &textError{err.Error(), engine.ErrTopicChanged}
+		return private.WithText(err.Error(), engine.ErrTopicChanged)
 	case status == 0, status == wire.Failed:
 		return private.OutcomeUnknown(fmt.Errorf("%w: %w", engine.ErrProduceFailed, err))
 	}
@@ -228,7 +228,7 @@ func fromGroup(err error) error {
 // RequestFill implements [routing.Groups].
 func (g *groups) RequestFill(number int, cause error) {
 	if damage, ok := errors.AsType[*routing.DamageError](cause); ok && damage.Diverged {
-		cause = &textError{cause.Error(), errors.Join(group.ErrDiverged, cause)}
+		cause = private.WithText(cause.Error(), errors.Join(group.ErrDiverged, cause))
 	}
 	g.raft.RequestFill(number-1, cause)
 }

@@ -57,10 +57,10 @@ func only(a private.NamedAction, indexes []int) private.NamedAction {
 }
 
 var (
-	errNoDestination = &textError{"the message was left as it is: it is no dead letter, or its " +
-		"destination is gone, is not tracked, or does not accept it from you", private.ErrWrongState}
-	errInBothTopics = &textError{"the message was redriven, but may also remain in this topic",
-		private.ErrWrongState}
+	errNoDestination = private.WithText("the message was left as it is: it is no dead letter, or its "+
+		"destination is gone, is not tracked, or does not accept it from you", private.ErrWrongState)
+	errInBothTopics = private.WithText("the message was redriven, but may also remain in this topic",
+		private.ErrWrongState)
 )
 
 // RedriveMessages is [Node.Redrive] for the messages that a names, with results as for

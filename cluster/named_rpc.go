@@ -22,8 +22,6 @@ const (
 	actBudget  = 8 * time.Second
 )
 
-var errOlderOwner = fmt.Errorf("%w: the partition's owner runs an older version", engine.ErrUnavailable)
-
 // addressOf returns the address of a topic's partition, or ErrNotOpen if there is no such
 // partition.
 func (n *Node) addressOf(topic string, partition int32) (dispatch.Address, error) {
@@ -59,8 +57,6 @@ func (n *Node) askOwner(
 	}
 	err = n.calls.Call(call, reply)
 	switch wire.StatusOf(err) {
-	case wire.Refused:
-		return errOlderOwner
 	case wire.NotRun:
 		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
 	case 0:
@@ -163,7 +159,7 @@ func (m *listCall) Fields(c *wire.Codec) {
 	wire.String(c, &m.Filter.Error)
 	wire.Int(c, &m.Limit)
 	wire.Bool(c, &m.Whole)
-	if c.More(m.Complete || m.Settled) { // an older owner rejects the call, instead of leaving messages out
+	if c.More(m.Complete || m.Settled) {
 		wire.Bool(c, &m.Complete)
 	}
 	if c.More(m.Settled) {

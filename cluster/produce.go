@@ -2,14 +2,13 @@ package cluster
 
 import (
 	"narad/engine"
+	"narad/engine/private"
 	"narad/internal/metastore"
 )
 
-// Older clients rely on errLeaving's text to learn that nothing was stored.
-var errLeaving = &textError{
+var errLeaving = private.WithText(
 	"this node is being decommissioned and takes no new produce; send it to another node",
-	engine.ErrUnavailable,
-}
+	engine.ErrUnavailable)
 
 // Produce is [engine.Engine.Produce]. If the topic is known locally it involves no other node,
 // because the dispatcher finds the owner later.

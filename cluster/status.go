@@ -35,7 +35,6 @@ type Status struct {
 	NotReady       string   // the error of Node.Ready
 	Faulty         bool     // NotReady has a cause other than a full disk or a decommission
 	DiskFull       bool     // it is below its free-space floor
-	HasRoom        bool     // the opposite; an older release reports neither
 	MoveRoom       int64    // see engine.Internals.MoveRoom
 	Degraded       []string // see Node.Degraded
 	Refused        int      // partitions that it owns and cannot serve
@@ -50,7 +49,7 @@ type Status struct {
 	Missing         []MissingPartition `json:",omitempty"`
 	StalledChildren []StalledChild     `json:",omitempty"`
 	Groups          []GroupStatus      `json:",omitempty"`
-	Scrub           *ScrubStatus       `json:",omitempty"` // nil from an older release
+	Scrub           *ScrubStatus       `json:",omitempty"` // nil if the node has not responded
 }
 
 // ReachedLimit is a limit that has recently refused requests, or holds back a topic's messages.
@@ -81,7 +80,6 @@ func (n *Node) Status() Status {
 		status.Faulty = err != errFull && err != errLeaving
 	}
 	status.DiskFull = n.diskFull()
-	status.HasRoom = !status.DiskFull
 	status.Degraded = n.Degraded()
 	status.Refused = n.Engine.RefusedPartitions()
 	status.MoveRoom = n.Engine.MoveRoom()

@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -17,10 +16,10 @@ import (
 // call is one consume forwarded to another owner. It must end with result or abandon.
 type call struct {
 	*request
-	owner string
-	body  wire.Consume
-	began env.Instant
-	until env.Instant // one budget covers the call and its downgraded retries (TOK-38)
+	owner  string
+	body   wire.Consume
+	began  env.Instant
+	budget time.Duration
 
 	older     bool // the call is a [wire.ConsumeOlder] with minWaited
 	minWaited time.Duration
@@ -56,18 +55,11 @@ func (r *request) newCall(owner string, body wire.Consume, budget time.Duration)
 	if body.Max > 1 {
 		body.Max = r.routes.of(r.topic).limits.apply(owner, body.Max)
 	}
-	if body.Max > 1 && r.calls.Refuses(owner, featureMax) {
-		body.Max = 1
-	}
-	if body.Claim != 0 && r.calls.Refuses(owner, featureClaim) {
-		body.Claim = 0
-	}
-	now := r.env.Now()
-	return &call{request: r, owner: owner, body: body, began: now, until: now.Add(budget)}
+	return &call{request: r, owner: owner, body: body, began: r.env.Now(), budget: budget}
 }
 
-// send starts the RPC with what is left of the budget. A call that waits has its own operation, so
-// that it takes none of the owner's handler slots.
+// send starts the RPC. A call that waits has its own operation, so that it takes none of the
+// owner's handler slots.
 func (c *call) send() {
 	op, body := wire.OpConsume, wire.Message(&c.body)
 	switch {
@@ -76,9 +68,8 @@ func (c *call) send() {
 	case c.body.Wait > 0:
 		op = wire.OpLongPoll
 	}
-	budget := max(c.until.Sub(c.env.Now()), 1) // 0 would mean the default
 	c.pending = c.calls.Start(rpc.Call{
-		Peer: c.owner, Op: op, Body: body, Budget: budget, PlusRoundTrip: true, Late: c.late,
+		Peer: c.owner, Op: op, Body: body, Budget: c.budget, PlusRoundTrip: true, Late: c.late,
 	})
 }
 
@@ -92,17 +83,12 @@ func (c *call) part(reply *wire.OlderDeliveries) wire.Message {
 
 // await reports whether the call finished by until. It is cancelled if the client disconnects.
 func (c *call) await(until env.Instant) bool {
-	for {
-		c.onCancel(c.pending.Cancel)
-		if !c.pending.Await(until) {
-			return false
-		}
-		c.err = c.pending.Wait(c.part(&c.reply))
-		if !c.downgrade() {
-			return true
-		}
-		c.send()
+	c.onCancel(c.pending.Cancel)
+	if !c.pending.Await(until) {
+		return false
 	}
+	c.err = c.pending.Wait(c.part(&c.reply))
+	return true
 }
 
 // awaitReply is like await, but a reply that has begun to arrive by until may finish.
@@ -115,24 +101,6 @@ func (c *call) awaitReply(until env.Instant) bool {
 	}
 	c.watchClient()
 	return c.await(env.Forever)
-}
-
-// downgrade drops the newest optional field if the owner rejected the request, and reports whether
-// to send it again (CON-43, CON-44).
-func (c *call) downgrade() bool {
-	switch {
-	case c.older: // the operation itself was rejected, and no release has it without the fields
-		return false
-	case c.body.Max > 1 && c.calls.NoteRefusal(c.owner, featureMax, c.err):
-		c.body.Max = 1
-		c.emit(MaxRefused, c.topic, c.owner)
-	case c.body.Claim != 0 && c.calls.NoteRefusal(c.owner, featureClaim, c.err):
-		c.body.Claim = 0
-		c.emit(ClaimRefused, c.topic, c.owner)
-	default:
-		return false
-	}
-	return true
 }
 
 // result returns a finished call's messages. Any that do not fit in the response are first returned
@@ -185,9 +153,7 @@ func (c *call) offerHasLapsed(ds []*engine.Delivery) bool {
 	if ds[0].DeliveryCount == 0 || c.env.Now().Sub(c.began) < private.DeliveryTimeout/2 {
 		return false
 	}
-	return slices.ContainsFunc(c.opts.Keep(ds), func(err error) bool {
-		return err != nil && !errors.Is(err, engine.ErrInvalid) // see private.OpKeep
-	})
+	return slices.ContainsFunc(c.opts.Keep(ds), func(err error) bool { return err != nil })
 }
 
 // abandon cancels a call whose result has not been consumed.

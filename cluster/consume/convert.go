@@ -3,7 +3,6 @@ package consume
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"narad/cluster/transport/wire"
@@ -87,12 +86,11 @@ func fromWire(topic, peer string, items []wire.Delivery) []*engine.Delivery {
 	return ds
 }
 
-// crashedBit is set in [wire.Ack.Action] for [private.Action.Crashed]. An older owner refuses such
-// an action as invalid, and the lease stays.
+// crashedBit is set in [wire.Ack.Action] for [private.Action.Crashed].
 const crashedBit = 0x80
 
-// NewAck returns the wire form of an action on a lease. The actions that a plain topic allows keep
-// their own operations, which every release understands.
+// NewAck returns the wire form of an action on a lease. The actions that a plain topic allows have
+// operations of their own, which carry only the lease.
 func NewAck(topic string, h inflight.Handle, a private.Action) wire.Ack {
 	ack := wire.Ack{Lease: wire.Lease{Topic: topic, Partition: h.Partition, Offset: h.Offset, Nonce: h.Nonce}}
 	switch {
@@ -163,16 +161,13 @@ func fromOwner(err error) error {
 	kind := engine.ErrUnavailable
 	switch wire.StatusOf(err) {
 	case 0: // no response
-		kind = private.ErrOwnerSilent
+		return fmt.Errorf("%w: %v", private.ErrOwnerSilent, err)
 	case wire.Elsewhere:
 		kind = private.ErrElsewhere
 	case wire.Gone:
 		kind = engine.ErrOffsetGone
-		if deleted, found := private.ParseDeleted(err.Error()); found {
-			return fmt.Errorf("%w: %w", kind, deleted)
-		}
 	case wire.Failed:
 		kind = engine.ErrRefused
 	}
-	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(err.Error(), kind.Error()+": "))
+	return private.WithText(err.Error(), kind)
 }

@@ -64,7 +64,7 @@ func (b *backlogs) note(owner string, report wire.Backlog, err error, now env.In
 	defer b.mu.Unlock()
 	if err != nil {
 		backoff := shortSurveyBackoff
-		if errors.Is(err, rpc.ErrTimeout) || wire.StatusOf(err) == wire.Refused {
+		if errors.Is(err, rpc.ErrTimeout) {
 			backoff = surveyBackoff
 		}
 		b.byOwner[owner] = backlog{surveyAt: now.Add(backoff)}

@@ -12,7 +12,6 @@ import (
 
 	"narad/cluster/consume"
 	"narad/cluster/node"
-	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/env"
@@ -280,20 +279,6 @@ func TestDistantOwnerDoesNotHoldUpTheOthers(t *testing.T) {
 		}
 		s.InDelta(400, from[0], 20)
 		s.InDelta(10, from[1], 2)
-	})
-}
-
-// A node of an older release is served as before.
-func TestOwnerWithoutSurveys(t *testing.T) {
-	runOn(t, engine.TopicSpec{Partitions: 2, Tracked: true}, func(s *stage) {
-		fake(s.b2, wire.OpConsumeOlder, nil, &wire.Error{Status: wire.Refused})
-		s.store(1, 5)
-		s.store(0, 5)
-		for range 10 {
-			s.ask(s.b1, 0, 1).gets(1)
-			s.Sleep(3 * hop)
-		}
-		s.Equal(1, s.calls[wire.OpConsumeOlder])
 	})
 }
 

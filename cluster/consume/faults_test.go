@@ -196,21 +196,18 @@ func TestTopicWithoutALiveOwner(t *testing.T) {
 	})
 }
 
-// CON-25, CON-26, TOK-43
+// CON-26
 func TestPollingWhereTokensCannotWork(t *testing.T) {
-	for _, refusal := range []error{wire.ErrTrailing, nil} {
-		run(t, 2, func(s *stage) {
-			free := s.addMessages(0, 1)
-			fake(s.b1, wire.OpRegister, &wire.Registered{Unreachable: true}, refusal)
-			c := s.ask(s.b2, long, 1)
-			s.Sleep(5 * time.Second)
-			s.Equal(8, s.calls[wire.OpConsume], "after 0, 0.1, 0.3, 0.7, 1.5, 2.5, 3.5 and 4.5 s")
-			s.Equal(refusal != nil, s.calls[wire.OpRegister] == 1)
-			s.Zero(atHome(s.b2, consume.CallFailed))
-			free(1)
-			s.served(time.Second, c)
-		})
-	}
+	run(t, 2, func(s *stage) {
+		free := s.addMessages(0, 1)
+		fake(s.b1, wire.OpRegister, &wire.Registered{Unreachable: true}, nil)
+		c := s.ask(s.b2, long, 1)
+		s.Sleep(5 * time.Second)
+		s.Equal(8, s.calls[wire.OpConsume], "after 0, 0.1, 0.3, 0.7, 1.5, 2.5, 3.5 and 4.5 s")
+		s.Zero(atHome(s.b2, consume.CallFailed))
+		free(1)
+		s.served(time.Second, c)
+	})
 }
 
 // An owner tells a peer to poll if it has no address for it, or cannot dial it.
@@ -232,61 +229,6 @@ func TestOwnerSaysThatItCannotNotify(t *testing.T) {
 			s.Sleep(time.Second)
 			s.True(reply.Unreachable, m.Name())
 		}
-	})
-}
-
-// age makes b1 an old owner that supports neither Claim nor Max. It returns the rejected requests.
-func (s *stage) age() *[]wire.Consume {
-	var refused []wire.Consume
-	s.b1.Node.Calls().Handle(wire.OpConsume, rpc.Messaging, func(r *rpc.Request) (wire.Message, error) {
-		var m wire.Consume
-		if s.NoError(r.Decode(&m)); m.Claim != 0 || m.Max != 0 {
-			refused = append(refused, m)
-			return nil, wire.ErrTrailing
-		}
-		d, err := s.b1.Node.Engine.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(m.Partition)})
-		if err != nil {
-			return &wire.Deliveries{}, nil
-		}
-		return &wire.Deliveries{Items: []wire.Delivery{{Offset: d.Offset, Nonce: d.Handle.Nonce}}}, nil
-	})
-	return &refused
-}
-
-// CON-35, CON-43, CON-44, CON-45, TOK-14, TOK-15, Q-31, Q-32. Rule RetryPlain.
-// It catches BUG-72, BUG-73.
-func TestOlderOwner(t *testing.T) {
-	run(t, 2, func(s *stage) {
-		free, freeLocal := s.addMessages(0, 4), s.addMessages(1, 2)
-		c := s.ask(s.b2, long, 10).parked()
-		refused := s.age()
-		free(1)
-		s.served(7*hop, c)
-		s.Equal([]wire.Consume{
-			{Topic: "t", Partition: -1, Claim: 1, Max: 10}, {Topic: "t", Partition: -1, Claim: 1},
-		}, *refused)
-
-		s.Sleep(time.Minute)
-		c = s.ask(s.b2, long, 10).parked()
-		free(1)
-		s.Sleep(2 * hop)
-		freeLocal(2)
-		c.gets(3)
-		s.Len(*refused, 2)
-
-		s.Sleep(time.Minute)
-		free(2)
-		s.ask(s.b2, 0, 10).gets(1)
-		s.Len(*refused, 3, "the memory has ended")
-	})
-}
-
-// CON-43, CON-44: a request without optional fields has nothing to drop.
-func TestRefusedPlainProbeIsNotRepeated(t *testing.T) {
-	run(t, 1, func(s *stage) {
-		fake(s.b1, wire.OpConsume, nil, wire.ErrTrailing)
-		s.ask(s.a1, 0, 1).wait()
-		s.Equal(1, s.calls[wire.OpConsume])
 	})
 }
 
@@ -358,20 +300,6 @@ func TestPinnedRequestWaitsForItsOwnEngine(t *testing.T) {
 			s.Zero(s.calls[wire.OpReplay])
 		})
 	}
-}
-
-// TOK-38
-func TestClaimHasOneBudget(t *testing.T) {
-	run(t, 2, func(s *stage) {
-		free, freeLocal := s.addMessages(0, 1), s.addMessages(1, 1)
-		c := s.ask(s.b2, long, 10).parked()
-		s.age()
-		s.World.Net().ConfigureLink(s.b2.ID, s.b1.ID, delay(300*time.Millisecond))
-		free(1)
-		s.Sleep(2 * hop)
-		freeLocal(1)
-		s.served(500*time.Millisecond, c)
-	})
 }
 
 // MOV-15: consumers that parked before a move are served by the new owner.

@@ -11,6 +11,7 @@ import (
 	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/inflight"
 )
 
 // CON-01, CON-02, CON-20, CON-21, CON-23, CON-33, CON-34, CON-36, CON-40
@@ -98,6 +99,30 @@ func TestReplayAnywhere(t *testing.T) {
 		_, err = s.replay(s.a1, 2)
 		s.ErrorIs(err, engine.ErrEmpty)
 		s.Zero(s.leases())
+	})
+}
+
+// The offset at which to continue reaches another node as a field of the reply.
+func TestReplayOfDeletedMessages(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, DeleteAcked: true, Visibility: time.Hour}, func(s *stage) {
+		for range 4 { // a small log is not compacted
+			s.b1.Produce("t", 0, strings.Repeat("x", 64<<10))
+		}
+		s.Sleep(time.Second)
+		s.b1.Do(func(n *node.Node) {
+			for offset := range 4 {
+				d, err := n.Engine.Consume(&private.ConsumeRequest{Topic: "t"})
+				if s.NoError(err); offset > 0 {
+					s.Equal([]error{nil}, n.Engine.AckBatch("t", []inflight.Handle{d.Handle}, private.OpAck))
+				}
+			}
+		})
+		s.Sleep(5 * time.Minute)
+		for _, m := range []*member{s.b1, s.a1} {
+			_, err := s.replay(m, 1)
+			s.ErrorIs(err, engine.ErrOffsetGone)
+			s.ErrorIs(err, private.DeletedError{Next: 4})
+		}
 	})
 }
 

@@ -20,7 +20,7 @@ func (k *keeper) isIdle(topic string, r *route, deadline env.Instant) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.byTopic[topic]
-	lacking := func(t *token) bool { return !t.registered || t.unsupported || t.until < deadline }
+	lacking := func(t *token) bool { return !t.registered || t.polled || t.until < deadline }
 	return l != nil && l.idle && l.route == r && !slices.ContainsFunc(l.tokens, lacking)
 }
 

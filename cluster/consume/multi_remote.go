@@ -49,7 +49,7 @@ func (r *multiRequest) locateRemote() (registered bool) {
 		m.route, m.owners = l.route, m.owners[:0]
 		m.Err = cmp.Or(m.Err, k.unavailability(l))
 		for _, t := range l.tokens {
-			if t.unsupported && now >= t.pollAt {
+			if t.polled && now >= t.pollAt {
 				t.ready, t.pollAt = true, now.Add(multiPoll)
 			}
 			switch {
@@ -201,7 +201,7 @@ func (r *multiRequest) enterRemote(until env.Instant) env.Instant {
 			if t.ready { // since locateRemote
 				wakeAt = now
 			}
-			if t.unsupported {
+			if t.polled {
 				wakeAt = min(wakeAt, t.pollAt)
 			}
 			if t.until < until {

@@ -136,6 +136,9 @@ func (o owner) serveReplay(r *rpc.Request) (wire.Message, error) {
 		return nil, err
 	}
 	d, err := o.engine.Replay(m.Topic, m.Partition, m.Offset)
+	if deleted, ok := errors.AsType[private.DeletedError](err); ok && m.WantsNext {
+		return &wire.Replayed{Next: deleted.Next}, nil
+	}
 	if err != nil {
 		return toWire(nil, err)
 	}
@@ -163,10 +166,6 @@ func (o owner) registerToken(peer string, t wire.Token) bool {
 	q, incarnation, err := o.engine.WaitQueue(t.Topic)
 	if err != nil || incarnation != t.Incarnation {
 		return false
-	}
-	if t.TTL <= 0 {
-		q.Withdraw(peer)
-		return true
 	}
 	return q.Register(peer, min(t.TTL, engine.MaxWait+ShareWindow), func(h *waitqueue.Hold) {
 		body := &wire.Hold{Topic: t.Topic, ID: uint64(h.ID)}

@@ -38,11 +38,17 @@ func (s *Service) Replay(topic string, partition int32, offset int64) (d *engine
 		return err
 	}
 	err = s.atOwner(topic, partition, here, func(owner string) error {
-		var reply wire.Deliveries
-		body := &wire.Replay{Topic: topic, Partition: partition, Offset: offset}
+		var reply wire.Replayed
+		m, _ := s.opts.Store.State().Member(owner)
+		body := &wire.Replay{
+			Topic: topic, Partition: partition, Offset: offset, WantsNext: m.Level >= metastore.LevelExpire,
+		}
 		c := rpc.Call{Peer: owner, Op: wire.OpReplay, Body: body, Budget: forwardBudget}
 		if err := s.calls.Call(c, &reply); err != nil {
 			return fromOwner(err)
+		}
+		if reply.Next != 0 {
+			return fmt.Errorf("%w: %w", engine.ErrOffsetGone, private.DeletedError{Next: reply.Next})
 		}
 		if len(reply.Items) == 0 {
 			return engine.ErrEmpty

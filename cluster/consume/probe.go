@@ -89,8 +89,7 @@ func (s *Service) pass(owner, topic string, hold uint64) {
 	s.calls.Start(rpc.Call{Peer: owner, Op: wire.OpPass, Body: body, Budget: CallBudget})
 }
 
-// topUp adds local messages to a reply that was limited, by an owner on an older release (CON-35)
-// or by a narrow link.
+// topUp adds local messages to a reply that a narrow link has limited; see batchLimits.
 func (r *request) topUp(ds []*engine.Delivery) []*engine.Delivery {
 	more, _ := take(r.engine, r.local(0), r.count-len(ds), nil) // the client already has a message
 	n := 0

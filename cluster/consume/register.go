@@ -43,10 +43,6 @@ func (k *keeper) renew(l *topicWaiters, t *token, now env.Instant, out *frames) 
 	t.registered = true
 	t.sent, t.refreshAt = now, now.Add(Refresh)
 	t.until = now.Add(ttl)
-	if k.calls.Refuses(t.owner, featureTokens) {
-		t.unsupported = true
-		return
-	}
 	k.opts.Listener(Event{step, l.topic, t.owner, ttl})
 	out.add(t.owner, wire.Token{Topic: l.topic, Incarnation: l.route.incarnation, TTL: ttl})
 }
@@ -60,10 +56,6 @@ func (k *keeper) register(f *frame) {
 	k.tasks.Go("registration", func() {
 		var reply wire.Registered
 		err := c.Wait(&reply)
-		if k.calls.NoteRefusal(f.owner, featureTokens, err) {
-			// An owner without tokens is polled, like one that cannot call this node.
-			reply.Unreachable, err = true, nil
-		}
 		k.registered(f, reply, err)
 	})
 }
@@ -83,8 +75,8 @@ func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
 			k.retryAfter(l, t, t.retry)
 		default:
 			t.retry, t.failingSince = 0, 0
-			t.unsupported = reply.Unreachable
-			if t.unsupported {
+			t.polled = reply.Unreachable
+			if t.polled {
 				k.mark(l)
 				l.wakeMulti()
 			}

@@ -32,13 +32,6 @@ const (
 	ownerRetry    = 50 * time.Millisecond // retry interval while nodes disagree about an owner
 )
 
-// Features that an owner on an older release may reject.
-const (
-	featureTokens rpc.Feature = "tokens"
-	featureClaim  rpc.Feature = "claim"
-	featureMax    rpc.Feature = "consume max"
-)
-
 // Options are the parts of a node that a [Service] uses. All are required.
 type Options struct {
 	Env      *env.Env
@@ -113,10 +106,8 @@ const (
 	Registered   Step = "registered"
 	Refreshed    Step = "refreshed" // renewal of a token that should still be registered
 	ShareRefused Step = "share refused"
-	PassedOn     Step = "passed on" // a woken consumer gave its notification to the next one
-	Scouted      Step = "scouted"   // a parked consumer found a message by probing again
-	MaxRefused   Step = "max refused"
-	ClaimRefused Step = "claim refused"
+	PassedOn     Step = "passed on"   // a woken consumer gave its notification to the next one
+	Scouted      Step = "scouted"     // a parked consumer found a message by probing again
 	CallFailed   Step = "call failed" // a failed claim or registration delays the next registration
 	GivenBack    Step = "given back"
 )

@@ -55,7 +55,7 @@ type action uint8
 const (
 	wakeClaim action = iota + 1 // an owner holds a message for this node
 	wakeProbe                   // a gateway's periodic fallback (CON-24)
-	wakePoll                    // an owner cannot notify this node (CON-25, CON-26)
+	wakePoll                    // an owner cannot notify this node (CON-26)
 	wakeEmpty                   // respond that there are no messages (CON-06)
 )
 
@@ -68,13 +68,13 @@ type token struct {
 	refreshAt  env.Instant
 	until      env.Instant // when its TTL expires
 
-	notBefore   env.Instant   // earliest retry after a failure
-	retry       time.Duration // current backoff
-	unsupported bool          // the owner does not support tokens or cannot call this node
+	notBefore env.Instant   // earliest retry after a failure
+	retry     time.Duration // current backoff
+	polled    bool          // the owner cannot call this node
 
 	// For multi-topic consumes; see multi_remote.go.
 	ready  bool        // the owner may have messages
-	pollAt env.Instant // when an unsupported token next counts as ready
+	pollAt env.Instant // when a polled token next counts as ready
 	// failingSince is when the registrations began to fail, or 0 if the latest has succeeded.
 	failingSince env.Instant
 }
@@ -183,7 +183,7 @@ func (l *topicWaiters) setRoute(r *route) {
 // next one is.
 func (l *topicWaiters) wakeProber(now env.Instant) env.Instant {
 	order, every := wakeProbe, Refresh
-	if slices.ContainsFunc(l.tokens, func(t *token) bool { return t.unsupported }) {
+	if slices.ContainsFunc(l.tokens, func(t *token) bool { return t.polled }) {
 		order, every = wakePoll, l.pollEvery
 	} else if l.route.local || len(l.tokens) == 0 {
 		return env.Forever

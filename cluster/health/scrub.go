@@ -2,7 +2,6 @@ package health
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -67,19 +66,8 @@ func ScrubResult(p *cluster.ScrubPass) string {
 
 // ScrubFindings describes what the members' scrubs have found. The problems are damage that
 // remains, and that may cost messages. The notices are the rest.
-//
-// A member of an older release cannot take part in a repair. While there is one, a finding that
-// waits is only a notice, because an upgrade goes on only while the cluster has no problems.
 func (c Cluster) ScrubFindings() (problems, notices Problems) {
-	outcomes, older := scrubOutcomes, c.membersWithoutScrub()
-	if len(older) > 0 {
-		outcomes = maps.Clone(outcomes)
-		outcomes[private.ScrubWaiting] = "It is repaired from the other copies once all nodes of its " +
-			"group run a release that scrubs. Finish the upgrade of " + strings.Join(older, " and ")
-	}
-	isProblem := func(f cluster.ScrubFinding) bool {
-		return f.State.NeedsAttention() && (f.State != private.ScrubWaiting || len(older) == 0)
-	}
+	isProblem := func(f cluster.ScrubFinding) bool { return f.State.NeedsAttention() }
 	isNotice := func(f cluster.ScrubFinding) bool { return !isProblem(f) }
 	for _, m := range c.Members {
 		s := m.Report.Scrub
@@ -87,8 +75,8 @@ func (c Cluster) ScrubFindings() (problems, notices Problems) {
 			continue
 		}
 		urgent := slices.DeleteFunc(slices.Clone(s.Findings), isNotice)
-		problems.AddNode(m.ID, describeFindings(m.ID, urgent, outcomes))
-		own := describeFindings(m.ID, slices.DeleteFunc(slices.Clone(s.Findings), isProblem), outcomes)
+		problems.AddNode(m.ID, describeFindings(m.ID, urgent))
+		own := describeFindings(m.ID, slices.DeleteFunc(slices.Clone(s.Findings), isProblem))
 		if p := s.Last; p != nil && p.Unread > 0 {
 			own.Warnf(`The last scrub of %s could not read %d of its partitions (%s). `+
 				`Check the disk, and run "narad cluster scrub".`, m.ID, p.Unread, p.Error)
@@ -98,24 +86,12 @@ func (c Cluster) ScrubFindings() (problems, notices Problems) {
 	return problems, notices
 }
 
-// membersWithoutScrub returns the members that have responded, and whose release does not scrub.
-func (c Cluster) membersWithoutScrub() (ids []string) {
-	for _, m := range c.Members {
-		if m.Report.Node != "" && m.Report.Scrub == nil {
-			ids = append(ids, m.ID)
-		}
-	}
-	return ids
-}
-
 // costsMessages reports whether damage has hit open messages, and no copy can repair it.
 func costsMessages(s private.ScrubState) bool {
 	return s == private.ScrubLost || s == private.ScrubNoIntactCopy
 }
 
-func describeFindings(
-	node string, findings []cluster.ScrubFinding, outcomes map[private.ScrubState]string,
-) (all Problems) {
+func describeFindings(node string, findings []cluster.ScrubFinding) (all Problems) {
 	for i, f := range findings {
 		if i == maxFindingsShown {
 			all.Warnf(`A scrub found %d more damaged partitions on %s. `+
@@ -123,7 +99,7 @@ func describeFindings(
 			break
 		}
 		text := fmt.Sprintf("A scrub found damage in partition %d of %s on %s: %s. %s.",
-			f.Partition, f.Topic, node, f.Detail, outcomes[f.State])
+			f.Partition, f.Topic, node, f.Detail, scrubOutcomes[f.State])
 		all = append(all, Problem{Severe: costsMessages(f.State), Topic: f.Topic, Text: text})
 	}
 	return all

@@ -153,7 +153,7 @@ func (c *chunkCache) fetch(f file, at int64) (wire.Chunk, error) {
 	if wire.StatusOf(err) == 0 { // the source did not respond
 		return wire.Chunk{}, err
 	}
-	// An error response is a miss too, because an older release does not know the operation.
+	// An error response is a miss too: the request for the chunk itself will report it.
 	if ours := sha256.Sum256(data); !bytes.Equal(ours[:], theirs) {
 		return wire.Chunk{}, nil
 	}

@@ -40,7 +40,7 @@ const (
 	// messages back this way, so it is no failure if the lease began before the topic was tracked.
 	OpPlainNack
 	// OpKeep gives a tentative lease its full length, as OpConfirm does, but its expiry remains no
-	// failure. An older owner rejects it, and has granted the full length anyway.
+	// failure.
 	OpKeep
 )
 

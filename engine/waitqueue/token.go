@@ -159,15 +159,6 @@ func (q *Queue) removeTokens(match func(*token) bool) {
 	}
 }
 
-// Withdraw removes a holder's token, if it has one. Its holds remain, and can still be claimed.
-func (q *Queue) Withdraw(holder string) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if t := q.tokens[holder]; t != nil {
-		q.removeToken(t)
-	}
-}
-
 // Drop removes the tokens and ends the holds of all holders that are gone.
 func (q *Queue) Drop(gone func(holder string) bool) {
 	q.mu.Lock()

@@ -50,7 +50,7 @@ func TestTokenPutBackAfterTheQueueLookedEmpty(t *testing.T) {
 	q.Register("goes", time.Hour, nil)
 	require.Same(t, q, q.pump.next())
 	popped := q.Pop(Any)
-	q.Withdraw("goes")
+	drop(q, "goes")
 	q.Notify()
 	require.False(t, q.Offer(popped))
 	require.Equal(t, 1, q.pump.Backlog())
@@ -61,7 +61,7 @@ func TestTokenChangesWhileThePumpHasIt(t *testing.T) {
 	q := queueOf(10)
 	notified := 0
 	register := func() { q.Register("a", time.Hour, func(*Hold) { notified++ }) }
-	for _, meanwhile := range []func(){register, func() { q.Withdraw("a") }, q.Retire} {
+	for _, meanwhile := range []func(){register, func() { drop(q, "a") }, q.Retire} {
 		register()
 		require.Zero(t, q.Live(), "a token is no request")
 		popped := q.Pop(Any)
@@ -80,7 +80,7 @@ func TestRegistrationsDoNotGrowTheQueue(t *testing.T) {
 	for range 1000 {
 		q.Register("stays", time.Hour, nil)
 		q.Register("goes", time.Hour, nil)
-		q.Withdraw("goes")
+		drop(q, "goes")
 	}
 	require.LessOrEqual(t, q.shared.n, 3)
 	require.Zero(t, testing.AllocsPerRun(100, func() { q.Register("stays", time.Hour, nil) }))
@@ -97,10 +97,12 @@ func BenchmarkRegister(b *testing.B) {
 				}
 				for b.Loop() {
 					if q.Register("peer", time.Hour, nil); kind == "new" {
-						q.Withdraw("peer")
+						drop(q, "peer")
 					}
 				}
 			})
 		}
 	}
 }
+
+func drop(q *Queue, holder string) { q.Drop(func(h string) bool { return h == holder }) }

@@ -175,7 +175,5 @@ func (n *Node) seeForwarding(v any) {
 		}
 	case cluster.AckGivenUp:
 		n.Goal("S-36")
-	case cluster.AckBatchRefused:
-		n.Goal("S-37")
 	}
 }

@@ -76,12 +76,10 @@ var goals = []Goal{
 	{"S-30", "a token was replaced while it was firing", Cluster},
 	{"S-31", "a share was rejected because of its TTL", Cluster},
 	{"S-32", "two nodes' clocks were an hour apart", Cluster},
-	{"S-33", "a claim was downgraded", Cluster},
 	{"S-34 keeper", "the keeper repaired a lost notification", Cluster},
 	{"S-34 probe", "a gateway's probe repaired a lost notification", Cluster},
 	{"S-35", "an AckBatch with mixed results", Cluster},
 	{"S-36", "a batch requester gave up before its slot", Cluster},
-	{"S-37", "an owner on an older release rejected an AckBatch", Cluster},
 	{"S-38", "a cancel raced a forwarded batch reply", Cluster},
 	{
 		"S-39 resent",

@@ -50,9 +50,8 @@ type holderShadow struct {
 
 // requester records one node's requests to the owners.
 type requester struct {
-	ttls        map[time.Duration]bool // the TTLs that it has asked for in any registration
-	failedAt    env.Instant            // when a registration or claim last failed
-	plainClaims bool                   // an older owner refused its claim, so holds may lapse
+	ttls     map[time.Duration]bool // the TTLs that it has asked for in any registration
+	failedAt env.Instant            // when a registration or claim last failed
 }
 
 func (c *Nodes) requester(node string) *requester {
@@ -82,8 +81,6 @@ func (n *Node) seeRequester(event any) {
 		n.cluster.requester(n.name).ttls[v.TTL] = true
 	case consume.CallFailed:
 		n.cluster.requester(n.name).failedAt = n.World.Now()
-	case consume.ClaimRefused:
-		n.cluster.requester(n.name).plainClaims = true
 	}
 }
 
@@ -183,7 +180,7 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 		return n.watcherHoldLapsed()
 	}
 	fault := c.Cause(c.now().Add(-waitqueue.HoldTime), n, c.named(v.Holder))
-	if !c.Waive(LapsedHold, cmp.Or(fault, olderOwner.If(c.requester(v.Holder).plainClaims))) {
+	if !c.Waive(LapsedHold, fault) {
 		return model.Violate("INV-22",
 			"a hold of %s lapsed without a fault between the two nodes", v.Holder)
 	}

@@ -15,7 +15,6 @@ const (
 	goalPassedOn          = "S-29"
 	goalReplacedInFlight  = "S-30"
 	goalShareRefused      = "S-31"
-	goalClaimRefused      = "S-33"
 )
 
 // reachAtRequester counts the goals that an event on the consumer's node reaches.
@@ -25,8 +24,6 @@ func (n *Node) reachAtRequester(v consume.Event) {
 		n.Goal(goalPassedOn)
 	case consume.ShareRefused:
 		n.Goal(goalShareRefused)
-	case consume.ClaimRefused:
-		n.Goal(goalClaimRefused)
 	}
 }
 

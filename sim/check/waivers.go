@@ -166,7 +166,6 @@ const (
 	memberDead       Cause = "a member was marked dead"
 	ownerUnconfirmed Cause = "owner restarted without a quorum"
 	ownerStopping    Cause = "its owner was stopping"
-	olderOwner       Cause = "older owner"
 	deposedLeader    Cause = "deposed leader"
 	clockSetForward  Cause = "wall clock set forward"
 	clockStepped     Cause = "wall clock stepped"

@@ -180,7 +180,7 @@ func (f *clusterRun) unhealthyMember(at *node) string {
 			s.Degraded = slices.DeleteFunc(s.Degraded, isParked)
 			s.Awaits = nil
 		}
-		healthy := s.NotReady == "" && !s.Faulty && !s.Leaving && s.HasRoom && s.FailedBeats == 0 &&
+		healthy := s.NotReady == "" && !s.Faulty && !s.Leaving && !s.DiskFull && s.FailedBeats == 0 &&
 			s.Refused == 0 && len(s.Degraded)+len(s.Stuck)+len(s.StalledChildren) == 0
 		idle := s.Producing == 0 && s.Backlog == 0 && !s.Work.Owes && s.Work.OwesError == "" &&
 			len(s.Awaits)+len(s.Work.Moves)+len(s.Work.Partial) == 0

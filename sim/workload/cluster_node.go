@@ -8,8 +8,6 @@ import (
 	"narad/cluster"
 	"narad/cluster/fanout"
 	clusternode "narad/cluster/node"
-	"narad/cluster/transport/rpc"
-	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
@@ -195,11 +193,6 @@ func (n *node) open(e *env.Env) (*engine.Internals, error) {
 	n.rollsBegun, n.rollsEnded = 0, 0
 	if n.blackBox {
 		return member.Engine, nil
-	}
-	if f.has(olderPeer) && n == f.nodes[1] {
-		member.Calls().Handle(wire.OpAckBatch, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
-			return nil, wire.Errorf(wire.Refused, "unsupported rpc operation")
-		})
 	}
 	n.check.Serves(member.Node)
 	return member.Engine, nil

@@ -6,7 +6,6 @@ import (
 	"narad/cluster/consume"
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
-	"narad/engine"
 	"narad/env"
 	"narad/sim/check"
 )
@@ -125,44 +124,5 @@ func (f *clusterRun) lostNotification() {
 	defer end()
 	if f.servedWithin(consume.Refresh, faultFree, served) && faultFree {
 		f.check.Goal(goal)
-	}
-}
-
-// olderOwner imitates a rolling upgrade. The owner first rejects the optional fields of a claim, as
-// an older release does, and the consumer's node must fall back to the old form (S-33). The owner
-// then accepts them. Within two minutes the node must send the new form again (CON-45).
-func (f *clusterRun) olderOwner() {
-	if f.plan.Tracked.Entries > 0 {
-		return // such an owner cannot be a member of a cluster with tracked topics
-	}
-	faultFree := f.stopFaults()
-	owner := f.ownerOf(0)
-	at := f.other(owner)
-	upgraded, oldForm, newForm := false, false, false
-	serve := func() {
-		_, served := f.parkAt(at, engine.MaxConsumeBatch)
-		defer f.intercept(owner, wire.OpConsume, func(r *rpc.Request) (wire.Message, error) {
-			var m wire.Consume
-			hasOptions := r.Decode(&m) != nil || m.Claim != 0 || m.Max != 0
-			if hasOptions && !upgraded {
-				return nil, wire.ErrTrailing
-			}
-			if upgraded && r.Peer == at.name {
-				oldForm, newForm = oldForm || !hasOptions, newForm || hasOptions
-			}
-			return nil, nil
-		})()
-		f.servedWithin(50*time.Millisecond, faultFree, served)
-	}
-	serve()
-
-	upgraded = true
-	f.e.Sleep(2 * time.Minute)
-	if faultFree = f.stopFaults(); owner.engine == nil || f.ownerOf(0) != owner {
-		return
-	}
-	serve()
-	if faultFree && oldForm && !newForm {
-		f.fail("CON-45", "%s still sends the old form of a consume two minutes after a refusal", at)
 	}
 }

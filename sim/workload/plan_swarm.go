@@ -26,7 +26,6 @@ const (
 	remoteChild feature = "remote child"
 	retention   feature = "retention"
 	clockSkew   feature = "clock skew" // the wall clocks differ by hours
-	olderPeer   feature = "older peer" // the second node does not support ack batches
 	spaceFloor  feature = "free-space floor"
 	bursts      feature = "bursts"
 	large       feature = "large messages"
@@ -42,7 +41,6 @@ var clusterFeatures = []struct {
 	{children, 2, nil},
 	{remoteChild, 4, nil},
 	{clockSkew, 3, nil},
-	{olderPeer, 8, nil},
 	{spaceFloor, 6, nil},
 	{bursts, 4, nil},
 	{dashboard, 2, nil},

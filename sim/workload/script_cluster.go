@@ -31,7 +31,6 @@ var clusterScripts = []clusterScript{
 	{"sparse stream", (*clusterRun).sparseStream},
 	{"lost notification", (*clusterRun).lostNotification},
 	{"lost notification", (*clusterRun).lostNotification}, // listed twice because it has two outcomes
-	{"older owner", (*clusterRun).olderOwner},
 	{"leaving consumers", (*clusterRun).leavingConsumers},
 	{"provisional producer", (*clusterRun).provisionalProducer},
 	{"decommission with a backlog", (*clusterRun).leaverWithBacklog},
@@ -137,7 +136,7 @@ func (f *clusterRun) lostResponse() {
 }
 
 // ackBurst sends many concurrent acks through one node, so that they queue there for the owner
-// (S-35 to S-37). Each ack is sent either twice by itself, once by a client that disconnects, or in
+// (S-35, S-36). Each ack is sent either twice by itself, once by a client that disconnects, or in
 // a batch with forged handles.
 func (f *clusterRun) ackBurst() {
 	owner := f.ownerOf(0)

@@ -32,7 +32,7 @@ func (m *longer) Fields(c *wire.Codec) {
 }
 
 // API-12
-func TestUnknownOperationsAndFieldsAreRefusedAndRemembered(t *testing.T) {
+func TestUnknownOperationsAndFieldsAreRefused(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		err := r.start(opTest, 0).Wait(nil)
 		require.Equal(t, &wire.Error{Status: 400, Text: "unsupported rpc operation"}, err)
@@ -41,14 +41,6 @@ func TestUnknownOperationsAndFieldsAreRefusedAndRemembered(t *testing.T) {
 
 		unreadable := r.a.Call(Call{Peer: "b", Op: opEcho, Body: &wire.Raw{}}, &longer{})
 		require.ErrorIs(t, unreadable, ErrUnknown)
-		require.False(t, r.a.NoteRefusal("b", "newer", unreadable))
-		require.False(t, r.a.Refuses("b", "newer"))
-		require.True(t, r.a.NoteRefusal("b", "newer", err))
-		r.Sleep(119 * time.Second)
-		require.True(t, r.a.Refuses("b", "newer"))
-		require.False(t, r.a.Refuses("c", "newer") || r.a.Refuses("b", "other"))
-		r.Sleep(time.Second)
-		require.False(t, r.a.Refuses("b", "newer"))
 	})
 }
 

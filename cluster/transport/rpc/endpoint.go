@@ -73,8 +73,7 @@ type Endpoint struct {
 	inbound  map[route]*inbound
 	conns    []*conn
 	watchers []func(Change)
-	refusals map[refusal]env.Instant // when each one expires
-	timeouts map[string]timeouts     // by peer
+	timeouts map[string]timeouts // by peer
 }
 
 // New returns an endpoint that is ready to make calls. It serves peers after [Endpoint.Serve].
@@ -82,7 +81,7 @@ func New(o Options) *Endpoint {
 	e := &Endpoint{
 		env: o.Env, net: o.Net, addr: o.Addr, timingOut: o.TimingOut, tasks: o.Env.NewGroup(),
 		links: map[route]*link{}, inbound: map[route]*inbound{},
-		refusals: map[refusal]env.Instant{}, timeouts: map[string]timeouts{},
+		timeouts: map[string]timeouts{},
 	}
 	for class := range classes {
 		e.gates[class].slots = class.slots(o.Slots)
@@ -94,7 +93,7 @@ func New(o Options) *Endpoint {
 	return e
 }
 
-// Handle registers an operation's handler. Call it before Serve, because peers remember rejections.
+// Handle registers an operation's handler. Call it before Serve.
 func (e *Endpoint) Handle(op wire.Op, class Class, h Handler) {
 	e.handlers[op].Store(&handler{class, h})
 }

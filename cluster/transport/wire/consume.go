@@ -12,7 +12,7 @@ import (
 var (
 	OpConsume  = newOp(30, "consume")        // Consume → Deliveries; never waits
 	OpLongPoll = newOp(31, "long_poll")      // Consume → Deliveries
-	OpReplay   = newOp(32, "replay")         // Replay → Deliveries
+	OpReplay   = newOp(32, "replay")         // Replay → Replayed
 	OpRegister = newOp(33, "token_register") // Register → Registered
 	OpNotify   = newOp(34, "token_notify")   // Hold → Notified
 	OpPass     = newOp(35, "token_pass")     // Hold → nothing
@@ -111,6 +111,9 @@ type Replay struct {
 	Topic     string
 	Partition int32
 	Offset    base.Offset
+	// WantsNext asks for [Replayed.Next] instead of [Gone] if the message was acked and deleted. It
+	// needs an owner at metastore.LevelExpire.
+	WantsNext bool
 }
 
 // Fields implements [Message].
@@ -118,6 +121,25 @@ func (m *Replay) Fields(c *Codec) {
 	String(c, &m.Topic)
 	Int(c, &m.Partition)
 	Int(c, &m.Offset)
+	if c.More(m.WantsNext) {
+		Bool(c, &m.WantsNext)
+		c.Check(m.WantsNext)
+	}
+}
+
+// Replayed is the response to [Replay]. It has one message or none.
+type Replayed struct {
+	Deliveries
+	Next base.Offset // if not 0, the messages from the requested one up to here were deleted
+}
+
+// Fields implements [Message].
+func (m *Replayed) Fields(c *Codec) {
+	m.Deliveries.Fields(c)
+	if c.More(m.Next != 0) {
+		Int(c, &m.Next)
+		c.Check(m.Next != 0 && len(m.Items) == 0)
+	}
 }
 
 // TopicOf returns the topic of an encoded consume or replay request, and "" for anything else.
@@ -204,7 +226,7 @@ func (m *Deliveries) Fields(c *Codec) {
 type Token struct {
 	Topic       string
 	Incarnation base.Incarnation
-	TTL         time.Duration // 0 withdraws the token (TOK-37)
+	TTL         time.Duration
 }
 
 // Register leaves tokens at an owner.

@@ -10,7 +10,9 @@ import (
 var (
 	_ = sample("consume", &Consume{Topic: "orders", Partition: 2, Wait: time.Second})
 	_ = sample("consume-claim", &Consume{Topic: "orders", Partition: -1, Claim: 7, Max: 100})
-	_ = sample("replay", &Replay{"orders", 2, 70_000})
+	_ = sample("replay_wants_next", &Replay{"orders", 2, 70_000, true})
+	_ = sample("replayed_next", &Replayed{Next: 70_001})
+	_ = sample("replay", &Replay{"orders", 2, 70_000, false})
 	_ = sample("deliveries", &Deliveries{[]Delivery{{1, 2, 3, 4, []byte("key"), []byte("payload"), nil, 0, false, nil}}})
 	_ = sample("deliveries-tracked", &Deliveries{[]Delivery{{1, 2, 3, 4, nil, []byte("p"), []byte("\x02\x01a"), 3, true, nil}}})
 	_ = sample("consume-tracked", &Consume{Topic: "orders", Max: 1, Version: 40, Visibility: time.Minute})

@@ -9,8 +9,8 @@
 // Different releases interoperate by these rules:
 //
 //   - Operation numbers and message fields never change. The files in testdata pin their encoding.
-//   - A request may gain optional trailing fields ([Codec.More]). An older node rejects them, and
-//     unknown operations, with [Refused]. The sender then falls back to the older form.
+//   - A request may gain optional trailing fields ([Codec.More]). A node that does not know
+//     them, or an operation, replies [Refused]. So a sender first checks the peer's feature level.
 //   - A reply has a new field only if the request asked for it.
 //
 // Decoding never panics. It allocates memory in proportion to its input.

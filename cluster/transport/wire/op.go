@@ -49,12 +49,11 @@ var OpDispatch = newOp(82, "dispatch") // a topic → the partitions that it has
 // request and the reply.
 var OpScrub = newOp(89, "scrub") // Report → Report
 
-// Operations on the limits of a topic, which are served from metastore.LevelTopicLimits on. Package
-// cluster defines the report and its reply.
+// Operations on the limits of a topic. Package cluster defines the report and its reply.
 var (
 	OpReportLeases = newOp(37, "report_leases")
 	OpAskForReport = newOp(38, "ask_for_report") // Raw, the topic's name → nothing
 )
 
-// OpSizes asks what a node holds of some topics. It is served from metastore.LevelMaxSize on.
+// OpSizes asks what a node holds of some topics.
 var OpSizes = newOp(39, "sizes") // Report → Report

@@ -8,9 +8,8 @@ import (
 
 // Operations on topics with durable leases.
 var (
-	OpReceipts = newOp(16, "receipts") // Receipts → AckResults
-	OpCount    = newOp(17, "count")    // Count → Counts
-	// OpOriginals is served from metastore.LevelOrdered on.
+	OpReceipts  = newOp(16, "receipts")  // Receipts → AckResults
+	OpCount     = newOp(17, "count")     // Count → Counts
 	OpOriginals = newOp(18, "originals") // FindOriginals → Originals
 )
 

@@ -2,6 +2,7 @@ package partition_test
 
 import (
 	"crypto/sha512"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -51,7 +52,7 @@ func TestTombstoneStandsForItsAck(t *testing.T) {
 			l.call(func(e *core) {
 				_, err := e.Replay("t", 0, 1)
 				require.ErrorIs(t, err, engine.ErrOffsetGone)
-				deleted, _ := private.ParseDeleted(err.Error())
+				deleted, _ := errors.AsType[private.DeletedError](err)
 				require.EqualValues(t, 2, deleted.Next)
 			})
 

@@ -229,12 +229,6 @@ func (m *mending) askOne(source fillSource) error {
 			request := m.entry(entry.AskReadable, next)
 			request.ID = uint64(g.To + 1 - next)
 			reply, err := source(request)
-			// A node of an older version does not know AskReadable, so try the request that a fill
-			// uses.
-			if err != nil && err != ErrRetired {
-				request.Kind = entry.AskRecords
-				reply, err = source(request)
-			}
 			if err != nil {
 				return err
 			}
@@ -255,9 +249,6 @@ func (m *mending) take(g *gap, request entry.Entry, reply []entry.Entry) (next i
 	records, err := run.AppendRecords(nil)
 	if err != nil {
 		return 0, err
-	}
-	if request.Kind == entry.AskRecords && run.Offset > request.Offset {
-		m.removedBelow = max(m.removedBelow, run.Offset)
 	}
 	for _, x := range reply[1:] {
 		if x.Kind == entry.Oldest {
