@@ -165,8 +165,11 @@ func TestRejectedHeartbeats(t *testing.T) {
 		require.ErrorIs(t, err, errBehind)
 		require.Greater(t, n.controller.silence("b"), time.Second/2)
 		raft.servers[1].Volume = "new"
-		_, err = n.controller.onHeartbeat("b", wire.Heartbeat{Volume: "new"})
+		_, err = n.controller.onHeartbeat("b", wire.Heartbeat{Volume: "new", Level: metastore.Level})
 		require.NoError(t, err, "a new volume was offered nothing")
+		tooOld := wire.Heartbeat{Volume: "c", Level: metastore.OldestPeerLevel - 1, Followed: n.store.Version()}
+		_, err = n.controller.onHeartbeat("c", tooOld)
+		require.ErrorIs(t, err, metastore.ErrUnsupportedPeer)
 
 		edit(t, raft, "d", removed)
 		require.ErrorIs(t, heartbeatOf(n, "d", "d"), metastore.ErrMemberRemoved)

@@ -97,7 +97,9 @@ func TestDeadLetterGrants(t *testing.T) {
 		}
 	}
 	require.Equal(t, 403, s.by("bob", "PATCH", "/v1/topics/ann-jobs", `{"tracked":true}`).status)
-	require.False(t, s.engine.Metastore().State().Tracks())
+	for topic := range s.engine.Metastore().State().AllTopics() {
+		require.False(t, topic.Tracked, topic.Name)
+	}
 
 	require.Equal(t, 200, s.by("root", "PATCH", "/v1/topics/shared", `{"tracked":true}`).status)
 	for _, target := range []string{"shared", "ann-dead"} {

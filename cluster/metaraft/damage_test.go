@@ -2,7 +2,6 @@ package metaraft
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"log/slog"
 	"math/rand/v2"
@@ -70,39 +69,6 @@ func TestNewerFormat(t *testing.T) {
 	_, err = Open(dir, Config{})
 	var newer *newerError
 	require.ErrorAs(t, err, &newer)
-}
-
-// A release without replicated topics would take their records for corruption, replace the file,
-// and start on an earlier state. It refuses a format above 3 instead.
-func TestGroupsRaiseTheFormat(t *testing.T) {
-	withThree(t, func(t *testing.T, c *cluster) {
-		storedFormat := func() (format uint64) {
-			c.agree()
-			c.stop(2)
-			defer c.start(2)
-			p, err := openPages(filepath.Join(c.dir(2), raftDir, fsmFile))
-			require.NoError(t, err)
-			defer p.close()
-			require.NoError(t, p.each(metaBucket, func(_ string, key, value []byte) error {
-				if string(key) == "format" {
-					format = binary.BigEndian.Uint64(value)
-				}
-				return nil
-			}))
-			return format
-		}
-		c.create(0, "ordinary")
-		require.EqualValues(t, 3, storedFormat())
-
-		topic := metastoretest.Topic("replicated", 2)
-		topic.Replicas = metastore.ReplicationFactor
-		require.NoError(t, c.store(0).Create(topic))
-		require.EqualValues(t, 4, storedFormat())
-		require.EqualValues(t, 4, storedFormat(), "after Open has rewritten the file")
-
-		require.NoError(t, c.store(0).Delete(topic.Name, topic.ID))
-		require.EqualValues(t, 5, storedFormat(), "it has a topic tombstone")
-	})
 }
 
 func TestOldestFormat(t *testing.T) {

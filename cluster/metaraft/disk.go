@@ -14,13 +14,9 @@ import (
 )
 
 const (
-	// The formats have one layout. Each allows records that the releases before it would take for
-	// corruption, and would then replace the file.
-	oldestFormat    = 2 // the oldest that is read
-	trackedFormat   = 3 // may have tracked topics; the oldest that is written
-	groupsFormat    = 4 // has replication groups
-	tombstoneFormat = 5 // has topic tombstones
-	newestFormat    = tombstoneFormat
+	// The formats have one layout, and differ in the records that they may hold.
+	oldestFormat = 2 // the oldest that is read
+	newestFormat = 5 // the one that is written
 
 	metaBucket = "meta"
 	metaValues = 5 // records in metaBucket; see position.records
@@ -36,26 +32,15 @@ type position struct {
 	voters uint64
 }
 
-// formatOf returns the lowest format that can hold s, so that a downgrade stays possible.
-func formatOf(s *metastore.State) uint64 {
-	switch {
-	case s.TopicTombstones() > 0:
-		return tombstoneFormat
-	case len(s.Groups()) > 0:
-		return groupsFormat
-	}
-	return trackedFormat
-}
-
-// records returns the records of metaBucket for a file with state s at this position.
-func (p position) records(s *metastore.State) []metastore.Record {
+// records returns the records of metaBucket for a file at this position.
+func (p position) records() []metastore.Record {
 	record := func(key string, value uint64) metastore.Record {
 		return metastore.Record{
 			Bucket: metaBucket, Key: []byte(key), Value: binary.BigEndian.AppendUint64(nil, value),
 		}
 	}
 	return []metastore.Record{
-		record("format", formatOf(s)), record("index", p.index), record("term", p.term),
+		record("format", newestFormat), record("index", p.index), record("term", p.term),
 		record("sequence", p.sequence), record("voters", p.voters),
 	}
 }
@@ -179,7 +164,7 @@ type disk struct{ *checksummedDB }
 
 // openDisk copies from into a new file and opens it.
 func openDisk(path string, from replicaFile, noSync bool) (*disk, error) {
-	putPosition := func(c *changes) error { return c.putAll(from.at.records(from.state)) }
+	putPosition := func(c *changes) error { return c.putAll(from.at.records()) }
 	err := rewriteFile(path, from.pages, replicaBuckets, noSync, putPosition)
 	if err != nil {
 		return nil, err
@@ -191,10 +176,10 @@ func openDisk(path string, from replicaFile, noSync bool) (*disk, error) {
 	return &disk{s}, nil
 }
 
-// write durably stores the changed records of s and the new position in one transaction.
-func (d *disk) write(s *metastore.State, changed []metastore.Record, p position) error {
+// write durably stores the changed records and the new position in one transaction.
+func (d *disk) write(changed []metastore.Record, p position) error {
 	return d.update(func(c *changes) error {
-		return errors.Join(c.putAll(changed), c.putAll(p.records(s)))
+		return errors.Join(c.putAll(changed), c.putAll(p.records()))
 	})
 }
 

@@ -87,10 +87,9 @@
 // All integers are big-endian.
 //
 // The "meta" bucket has five 8-byte values: format, index and term (of the last applied entry),
-// sequence (the state's version) and voters (servers in the latest configuration). The format is 5
-// once there is a topic tombstone, else 4 with replication groups, else 3. Format 2 has the same
-// layout, and is the oldest that is read. Open fails on an older or a newer file, and leaves it
-// as it is.
+// sequence (the state's version) and voters (servers in the latest configuration). Format 5 is
+// written, and formats 2 to 5, which have one layout, are read. Open fails on an older or a newer
+// file, and leaves it as it is.
 //
 // Open first verifies both files with its own parser, because bbolt trusts the pages it maps. It
 // then rewrites them (fsm.db.new, raft.db.new), because after a failed fsync the data may exist

@@ -36,8 +36,7 @@ func (f *files) close(sound bool) (err error) {
 	return err
 }
 
-// openFiles rewrites and opens the files that the scan has verified. The replica goes first, so
-// that an older release rejects it before touching the log.
+// openFiles rewrites and opens the files that the scan has verified.
 func openFiles(s *recoveryScan, c Config, snaps *snapshotStore) (f files, err error) {
 	defer func() {
 		if err != nil {
@@ -157,7 +156,7 @@ func createFiles(dir string, c Config, from initialState) (err error) {
 		return err
 	}
 	first := position{index: 1, term: 1, sequence: from.state.Sequence(), voters: 1}
-	if err := f.disk.write(from.state, all, first); err != nil {
+	if err := f.disk.write(all, first); err != nil {
 		return err
 	}
 	return errors.Join(f.logs.SetUint64(termKey, 1), f.snapshot(1, 1, servers))

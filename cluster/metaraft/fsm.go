@@ -206,7 +206,7 @@ func (f *fsm) write(b *batch) error {
 			return err
 		}
 	}
-	return f.disk.write(b.state, b.changed, b.at)
+	return f.disk.write(b.changed, b.at)
 }
 
 // Restore replaces the replica by a snapshot, unless the replica is newer.

@@ -1,6 +1,7 @@
 package metaraft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,7 +61,7 @@ func (r *rejection) Error() string { return r.Reason }
 func (s *Store) introduction(all configuration, state *metastore.State) handshake {
 	hs := handshake{
 		From: s.volume.id(), Addr: s.config.Addr, Cluster: all.cluster(),
-		Instance: s.processID, DirBirth: s.dirBirth,
+		Instance: s.processID, DirBirth: s.dirBirth, Level: s.config.level,
 	}
 	hs.Outlived, _ = s.outlived.Load().(string)
 	if m, _ := state.Member(s.volume.Node); m.Volume == s.volume.Name {
@@ -122,6 +123,9 @@ func copyReason(id hraft.ServerID, addr string) string {
 
 // checkResponse is checkHandshake for the dialling end, which may itself have been rejected.
 func (in *instance) checkResponse(c *stream) error {
+	if c.peer.isUnsupported() {
+		return in.refuseUnsupported(c.peer)
+	}
 	if r := c.peer.Rejection; r != nil {
 		if fork := in.checkFork(c.peer); fork != nil {
 			return fork
@@ -179,9 +183,12 @@ func (s *Store) checkFenced(found *recoveryScan) error {
 
 	began := time.Now()
 	for {
-		retryFor := s.askPeers(hello, addresses)
+		retryFor, unsupported := s.askPeers(hello, addresses)
 		if reason := s.fenced.why(); reason != nil {
 			return s.fence(reason.Error())
+		}
+		if unsupported != nil && ranUnsupported(found.replica.state, s.config.NodeID) {
+			return fmt.Errorf("%w; this node's data is unchanged", unsupported)
 		}
 		if time.Since(began) >= retryFor {
 			return nil
@@ -194,43 +201,41 @@ func (s *Store) checkFenced(found *recoveryScan) error {
 	}
 }
 
-// askPeers is one round of checkFenced. It returns how long a pending verdict is worth waiting for.
-func (s *Store) askPeers(hello handshake, addresses []string) time.Duration {
+// askPeers is one round of checkFenced. It returns how long a pending verdict is worth waiting for,
+// and an error if a peer runs an unsupported release.
+func (s *Store) askPeers(hello handshake, addresses []string) (wait time.Duration, unsupported error) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
-	waits := make([]time.Duration, len(addresses))
+	waits, errs := make([]time.Duration, len(addresses)), make([]error, len(addresses))
 	var calls sync.WaitGroup
 	for i, addr := range addresses {
-		calls.Go(func() { waits[i] = s.askPeer(ctx, hello, addr) })
+		calls.Go(func() { waits[i], errs[i] = s.askPeer(ctx, hello, addr) })
 	}
 	calls.Wait()
-	return slices.Max(waits)
+	return slices.Max(waits), cmp.Or(errs...)
 }
 
-// askPeer asks one address about this volume, and fails s.fenced if the peer fences it. It returns
-// how long a pending verdict is worth waiting for, or 0.
-func (s *Store) askPeer(ctx context.Context, hello handshake, addr string) time.Duration {
+// askPeer is askPeers for one address. It fails s.fenced if the peer fences this volume.
+func (s *Store) askPeer(
+	ctx context.Context, hello handshake, addr string,
+) (wait time.Duration, unsupported error) {
 	c, err := connect(ctx, s.config, addr, hello)
 	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsTimeout {
-		return lookupWait
+		return lookupWait, nil
 	}
-	if err != nil {
-		return 0
-	}
-	if c.peer.From == hello.From { // not this process, which is not accepting connections yet
+	switch {
+	case err != nil:
+	case c.peer.From == hello.From: // not this process, which is not accepting connections yet
 		s.fenced.fail(errors.New(copyReason(hello.From, addr)))
-		return 0
+	case c.peer.Rejection != nil && c.peer.Rejection.Fence:
+		s.fenced.fail(c.peer.Rejection)
+	case c.peer.isUnsupported():
+		return 0, unsupportedPeerError(c.peer)
+	case c.peer.Rejection != nil && c.peer.Rejection.Wait:
+		s.config.Logger.Warn("metastore: delaying startup", "reason", c.peer.Rejection.Reason)
+		return 2 * silenceTimeout, nil
 	}
-
-	switch r := c.peer.Rejection; {
-	case r == nil:
-	case r.Fence:
-		s.fenced.fail(r)
-	case r.Wait:
-		s.config.Logger.Warn("metastore: delaying startup", "reason", r.Reason)
-		return 2 * silenceTimeout
-	}
-	return 0
+	return 0, nil
 }
 
 // process is one run of a peer on its volume.

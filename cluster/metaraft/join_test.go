@@ -85,22 +85,59 @@ func TestRefusedJoiners(t *testing.T) {
 	})
 }
 
-func TestUnsupportedLevel(t *testing.T) {
+func TestUnsupportedData(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
-		c.mark(2, func(m *metastore.Member) { m.Level = metastore.OldestLevel })
+		c.mark(2, func(m *metastore.Member) { m.Level = metastore.OldestDataLevel })
 		c.create(0, "t")
 		c.agree("t")
 		c.stop(2)
 		c.start(2)
 		c.agree("t")
 
-		c.mark(2, func(m *metastore.Member) { m.Level = metastore.OldestLevel - 1 })
-		require.ErrorContains(t, c.try(0, "u"), "upgrade n2 first")
-		c.agree("t")
+		c.mark(2, func(m *metastore.Member) { m.Level = metastore.OldestDataLevel - 1 })
+		c.create(0, "u")
+		c.agree("t", "u")
 		c.stop(2)
 		_, err := Open(c.dir(2), c.config(2))
 		require.ErrorContains(t, err, "the oldest supported level")
 	})
+}
+
+func TestUnsupportedPeer(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		const tooOld = metastore.OldestPeerLevel - 1
+		c.mark(1, func(m *metastore.Member) { m.Level = tooOld })
+		c.create(0, "t")
+		c.agree("t")
+		c.stop(2)
+		c.tune = func(_ int, cfg *Config) { cfg.level = tooOld }
+		c.start(2)
+		c.tune = func(int, *Config) {}
+		c.create(0, "u")
+		time.Sleep(aWhile)
+		require.ErrorContains(t, c.store(2).Ready(), "node n2: "+metastore.ErrUnsupportedPeer.Error())
+		require.Equal(t, 1, c.store(2).State().Topics())
+
+		// Beside that peer, a node that was upgraded before starts, and one that was not does not.
+		c.stop(0)
+		c.start(0)
+		c.stop(1)
+		cfg := c.config(1)
+		_, err := Open(c.dir(1), cfg)
+		require.ErrorIs(t, err, metastore.ErrUnsupportedPeer)
+		cfg.Listener.Close()
+
+		c.stop(2)
+		c.start(1)
+		c.start(2)
+		c.agree("t", "u")
+	})
+}
+
+func TestPeerThatSendsNoLevel(t *testing.T) {
+	require.True(t, handshake{MemberAt: 7}.isUnsupported())
+	require.False(t, handshake{MemberAt: 7, Members: []string{"n0"}}.isUnsupported())
+	require.False(t, handshake{}.isUnsupported())
 }
 
 func TestRemoval(t *testing.T) {

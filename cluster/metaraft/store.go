@@ -33,12 +33,13 @@ type Store struct {
 	contacts      contacts
 	recentChanges recentChanges
 
-	processID string          // identifies this process in handshakes
-	dirBirth  int64           // see handshake.DirBirth
-	outlived  atomic.Value    // string; see handshake.Outlived
-	fenced    *health         // fails when a peer fences this volume
-	ctx       context.Context // for connections that outlive an instance
-	cancel    context.CancelFunc
+	processID   string          // identifies this process in handshakes
+	dirBirth    int64           // see handshake.DirBirth
+	outlived    atomic.Value    // string; see handshake.Outlived
+	unsupported sync.Map        // by server, the last process that refuseUnsupported has logged
+	fenced      *health         // fails when a peer fences this volume
+	ctx         context.Context // for connections that outlive an instance
+	cancel      context.CancelFunc
 
 	closing    chan struct{} // closed by Close
 	notified   sync.Once     // calls Config.OnStop

@@ -34,6 +34,7 @@ type handshake struct {
 	To      hraft.ServerID `json:"to,omitempty"`      // empty: any server at this address
 	Seen    raftPosition   `json:"seen"`              // To's progress, as seen by the sender
 	Votes   bool           `json:"votes,omitempty"`   // To is a voter in the sender's configuration
+	Level   int            `json:"level,omitempty"`   // the sender's feature level; see isUnsupported
 	// Restored means that the sender holds messages from a cluster, even if it has no entries.
 	Restored bool `json:"restored,omitempty"`
 
@@ -45,10 +46,9 @@ type handshake struct {
 	// MemberAt is the version of the sender's replica if that lists its volume as a member, or 0.
 	MemberAt  uint64     `json:"member_at,omitempty"`
 	HasLeader bool       `json:"has_leader,omitempty"`
-	History   *history   `json:"lineage,omitempty"`   // older releases send none
+	History   *history   `json:"lineage,omitempty"`
 	Rejection *rejection `json:"rejection,omitempty"` // responses only; the stream then closes
 
-	// Older releases send neither of these.
 	Sightings map[string]string `json:"sightings,omitempty"` // see [Sightings.Report]
 	Members   []string          `json:"members,omitempty"`   // the nodes that have not been removed
 }
@@ -255,6 +255,9 @@ func (in *instance) respond(s *stream) error {
 	defer s.SetDeadline(time.Time{})
 	if err := s.receive(&s.peer); err != nil {
 		return err
+	}
+	if s.peer.Use != "" && s.peer.isUnsupported() {
+		return in.reject(s, in.refuseUnsupported(s.peer))
 	}
 	if r := in.checkHandshake(s); r != nil {
 		return in.reject(s, r)

@@ -235,13 +235,13 @@ func TestRollingSecretRotation(t *testing.T) {
 	c.roll("new", func(n *testcluster.Node) { n.Env = both[:1] })
 }
 
-// olderBinary builds a narad that reports the oldest feature level.
+// olderBinary builds a narad that reports the oldest feature level that a peer may have.
 func olderBinary(t *testing.T) string {
 	source, err := filepath.Abs("../../internal/metastore/level.go")
 	require.NoError(t, err)
 	text, err := os.ReadFile(source)
 	require.NoError(t, err)
-	text = regexp.MustCompile(`\tLevel = \w+`).ReplaceAll(text, []byte("\tLevel = OldestLevel"))
+	text = regexp.MustCompile(`\tLevel = \w+`).ReplaceAll(text, []byte("\tLevel = OldestPeerLevel"))
 	dir := t.TempDir()
 	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{source: dir + "/level.go"}})
 	require.NoError(t, err)

@@ -331,3 +331,45 @@ func foldName(name string) string { return strings.ToLower(name) }
 func (c *Change) leavesTombstone() bool {
 	return c.Tombstone && (c.Op == opDelete || c.Op == opReplace)
 }
+
+// wideChange applies a kind of change that affects more than one topic or user. It validates the
+// change and applies it to a shallow copy of the state, cloning each slice and entry before
+// modifying it.
+type wideChange func(next *State, c *Change) error
+
+func (c *Change) isWide() bool { return c.wide() != nil }
+
+// wide returns the change's wideChange, or nil if the change is not wide.
+func (c *Change) wide() wideChange {
+	switch c.Op {
+	case opCreateChild:
+		return (*State).createChild
+	case opAttach:
+		return (*State).attach
+	case opDetach:
+		return (*State).detach
+	case opPutRemote:
+		return (*State).putRemote
+	case opDeleteRemote:
+		return (*State).deleteRemote
+	case opAttachRemote:
+		return (*State).attachRemote
+	case opSetRemoteChild:
+		return (*State).setRemoteChild
+	case opPause:
+		return (*State).pause
+	case opSetTarget, opCancelMove, opFlip, opPromote:
+		return (*State).stepMove
+	case opCreateKey, opReencryptKey, opDeleteKey:
+		return (*State).changeAccessKey
+	case opReportSeats:
+		return (*State).reportSeats
+	case opReplaceSeat, opConverged, opPrefer, opStrand, opRefound:
+		return (*State).stepGroup
+	case opPutMember:
+		return (*State).putMember
+	case opEndsKnown:
+		return (*State).dropEnds
+	}
+	return nil
+}

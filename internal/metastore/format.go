@@ -14,16 +14,12 @@ const (
 	cellsAt         = 48 // offset of the two cells in a journal header
 	cellSize        = 8
 	entryHeaderSize = 16
-	// the version written, and the oldest one that is read
-	formatVersion = 2
-	// written instead once a topic is tracked, so that older binaries refuse the store
-	trackedVersion = 3
-	// likewise, once there is a topic tombstone
-	tombstoneVersion = 4
-	newestVersion    = tombstoneVersion
-	snapshotMagic    = "NARADMSS"
-	journalMagic     = "NARADMSJ"
-	maxEntryPayload  = maxChangeBytes
+	// The versions have one layout, and differ in the records that they may hold.
+	oldestVersion   = 2 // the oldest that is read
+	newestVersion   = 4 // the one that is written
+	snapshotMagic   = "NARADMSS"
+	journalMagic    = "NARADMSJ"
+	maxEntryPayload = maxChangeBytes
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -33,7 +29,6 @@ type identity [16]byte
 
 // header is the start of a snapshot or journal. The package comment has the layout.
 type header struct {
-	version  uint16 // formatVersion is written if this is lower
 	store    identity
 	sequence uint64
 	topics   uint32
@@ -44,7 +39,7 @@ type header struct {
 func appendHeader(dst []byte, magic string, h header, payload []byte) []byte {
 	start := len(dst)
 	dst = append(dst, magic...)
-	dst = binary.LittleEndian.AppendUint16(dst, max(h.version, formatVersion))
+	dst = binary.LittleEndian.AppendUint16(dst, newestVersion)
 	dst = append(dst, 0, 0, 0, 0, 0, 0) // two zeros, and room for the checksum
 	dst = append(dst, h.store[:]...)
 	dst = binary.LittleEndian.AppendUint64(dst, h.sequence)
@@ -74,16 +69,15 @@ func parseHeader(file, magic string, b []byte) (header, error) {
 	version := binary.LittleEndian.Uint16(b[8:])
 	if version < 1 || version > newestVersion {
 		return corrupt(8, "version %d, this binary supports %d to %d",
-			version, formatVersion, newestVersion)
+			version, oldestVersion, newestVersion)
 	}
 	if got, want := headerSum(b), binary.LittleEndian.Uint32(b[12:]); got != want {
 		return corrupt(12, "checksum %08x, expected %08x", got, want)
 	}
-	if version < formatVersion { // after the checksum, so that a flipped bit counts as corruption
-		return header{}, &OldFormatError{File: file, Format: int(version), Oldest: formatVersion}
+	if version < oldestVersion { // after the checksum, so that a flipped bit counts as corruption
+		return header{}, &OldFormatError{File: file, Format: int(version), Oldest: oldestVersion}
 	}
 	h := header{
-		version:  version,
 		store:    identity(b[16:32]),
 		sequence: binary.LittleEndian.Uint64(b[32:]),
 		topics:   binary.LittleEndian.Uint32(b[40:]),
@@ -123,8 +117,7 @@ func (h header) cell(last uint64) (c [cellSize]byte) {
 }
 
 // checkConfirmed returns an error if a change after last, the last one found, was confirmed. at is
-// the
-// offset where the journal ends.
+// the offset where the journal ends.
 func checkConfirmed(at int64, last, confirmed uint64) error {
 	if last >= confirmed {
 		return nil
@@ -145,17 +138,6 @@ type snapshotPayload struct {
 	Tombstones []topicTombstone `json:"tombstones,omitempty"`
 }
 
-// versionOf returns the lowest format version that can hold s.
-func versionOf(s *State) uint16 {
-	switch {
-	case len(s.tombstones) > 0:
-		return tombstoneVersion
-	case s.Tracks():
-		return trackedVersion
-	}
-	return formatVersion
-}
-
 // encodeSnapshot returns the bytes of a snapshot file.
 func encodeSnapshot(store identity, s *State) ([]byte, error) {
 	payload, err := encodeJSON(snapshotPayload{
@@ -168,7 +150,7 @@ func encodeSnapshot(store identity, s *State) ([]byte, error) {
 		return nil, fmt.Errorf("the snapshot of %d topics takes more than %d bytes", len(s.entries), maxSnapshotSize)
 	}
 	h := header{
-		version: versionOf(s), store: store, sequence: s.sequence,
+		store: store, sequence: s.sequence,
 		topics: uint32(len(s.entries)), payload: uint32(len(payload)),
 	}
 	return appendHeader(nil, snapshotMagic, h, payload), nil

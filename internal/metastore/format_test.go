@@ -127,18 +127,30 @@ func TestGolden(t *testing.T) {
 	}
 }
 
+// withVersion returns a copy of a file with another version, and a valid checksum.
+func withVersion(b []byte, checksummed int, version byte) []byte {
+	b = slices.Clone(b)
+	b[8] = version
+	binary.LittleEndian.PutUint32(b[12:], headerSum(b[:checksummed]))
+	return b
+}
+
+func TestEverySupportedVersionOpens(t *testing.T) {
+	snapshot := sampleSnapshot(t)
+	journal, _ := sampleJournal(t)
+	for v := byte(oldestVersion); v <= newestVersion; v++ {
+		l, err := openFiles(t, withVersion(snapshot, len(snapshot), v), withVersion(journal, headerSize, v))
+		require.NoError(t, err)
+		require.Equal(t, []string{"b", "c"}, l.State().TopicNames())
+	}
+}
+
 func TestUnsupportedVersions(t *testing.T) {
 	journal, _ := sampleJournal(t)
-	asVersion1 := func(b []byte, checksummed int) []byte {
-		b = slices.Clone(b)
-		b[8] = 1
-		binary.LittleEndian.PutUint32(b[12:], headerSum(b[:checksummed]))
-		return b
-	}
 	snapshot := sampleSnapshot(t)
-	_, err := openFiles(t, asVersion1(snapshot, len(snapshot)), journal)
+	_, err := openFiles(t, withVersion(snapshot, len(snapshot), 1), journal)
 	require.Equal(t, &OldFormatError{snapshotName, 1, 2}, asOldFormat(err))
-	_, err = openFiles(t, snapshot, asVersion1(journal, headerSize))
+	_, err = openFiles(t, snapshot, withVersion(journal, headerSize, 1))
 	require.Equal(t, &OldFormatError{journalName, 1, 2}, asOldFormat(err))
 
 	// Files from a newer release are left untouched.

@@ -21,7 +21,6 @@ type Local struct {
 	journal      vfs.File
 	journalSize  int64  // offset of the next entry
 	journalStart uint64 // the sequence before the journal's first entry
-	version      uint16 // of the journal; it never decreases
 	snapshotSize int64
 	compactMin   int64
 	failure      error  // sticky; rejects all further changes
@@ -68,7 +67,7 @@ func (l *Local) commit(plan Plan) error {
 	if l.failure != nil {
 		return l.failure
 	}
-	if err := l.appendLocked(now, next, payload); err != nil {
+	if err := l.appendLocked(now, payload); err != nil {
 		l.failure = fmt.Errorf("%w: %w", ErrFailed, err)
 		return l.failure
 	}
@@ -76,17 +75,11 @@ func (l *Local) commit(plan Plan) error {
 	return nil
 }
 
-// appendLocked writes and syncs the entry for a change from now to next, first compacting the
-// journal if it is long or its version too low. It then confirms the entry in the journal header,
-// so that later corruption of the entry is not mistaken for a torn write.
-func (l *Local) appendLocked(now, next *State, payload []byte) error {
-	version := versionOf(next)
-	upgrade := version > max(l.version, formatVersion)
-	if upgrade {
-		l.version = version
-	}
-	long := l.journalSize >= max(l.compactMin, l.snapshotSize)
-	if upgrade || long {
+// appendLocked writes and syncs the entry for a change to now, first compacting the journal if it
+// is long. It then confirms the entry in the journal header, so that later corruption of the entry
+// is not mistaken for a torn write.
+func (l *Local) appendLocked(now *State, payload []byte) error {
+	if l.journalSize >= max(l.compactMin, l.snapshotSize) {
 		if err := l.compact(now); err != nil {
 			return err
 		}

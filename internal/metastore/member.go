@@ -79,9 +79,11 @@ func (s *State) findMember(id string) (int, bool) {
 	})
 }
 
+const opPutMember = "put-member"
+
 // PutMember returns a change that adds or replaces a member record. The first member is assigned
 // every existing partition. A member with a new volume takes over its old volume's partitions in a
-// new epoch. Errors: ErrInvalid, ErrMemberRemoved, ErrMemberOwns, ErrOlderMember.
+// new epoch. Errors: ErrInvalid, ErrMemberRemoved, ErrMemberOwns.
 func PutMember(m Member) Change { return Change{Op: opPutMember, Member: &m} }
 
 func (s *State) putMember(c *Change) error {
@@ -90,7 +92,6 @@ func (s *State) putMember(c *Change) error {
 	}
 	m := *c.Member
 	before, found := s.Member(m.ID)
-	isOrdered := func(e *entry) bool { return e.Ordered }
 	switch {
 	case m.ID == "" || m.Volume == "":
 		return fmt.Errorf("%w member: it needs an id and a volume", ErrInvalid)
@@ -98,8 +99,6 @@ func (s *State) putMember(c *Change) error {
 		return ErrMemberRemoved
 	case m.Removed && s.Involves(m.ID):
 		return ErrMemberOwns
-	case !m.Removed && m.level() < LevelOrdered && slices.ContainsFunc(s.entries, isOrdered):
-		return fmt.Errorf("%w: %s cannot serve ordered topics; upgrade it", ErrOlderMember, m.ID)
 	}
 	at, _ := s.findMember(m.ID)
 	s.members = slices.Clone(s.members)

@@ -94,32 +94,26 @@ func TestNoChangeAboveMemberLevel(t *testing.T) {
 	require.NoError(t, h.try(move))
 }
 
-// ORD-17: an older member would serve an ordered topic as an ordinary one.
-func TestOrderedTopicNeedsEveryMember(t *testing.T) {
+// A record below OldestPeerLevel holds up only what a peer at that level would refuse to apply.
+func TestChangesWhileARecordIsOutdated(t *testing.T) {
 	h := &history{&State{}, t}
-	old := Member{ID: "a", Volume: "1", Level: LevelOrdered - 1}
-	h.put(old)
-	topic := Topic{
-		Name: "t", ID: "0123456789abcdef", Partitions: 1, VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1,
-		Retry: Retry{Ordered: true}.WithDefaults(),
+	h.put(Member{ID: "a", Volume: "1", Level: OldestDataLevel})
+	create := func(edit func(*Topic)) Change {
+		topic := linkableTopic("t")
+		edit(&topic)
+		return Change{Op: opCreate, Topic: &topic}
 	}
-	create := Change{Op: opCreate, Topic: &topic}
-	require.ErrorIs(t, h.try(create), ErrOlderMember)
-	h.put(Member{ID: "a", Volume: "1", Level: LevelOrdered})
-	require.NoError(t, h.try(create))
-	require.ErrorIs(t, h.try(PutMember(old)), ErrOlderMember)
-}
-
-// The unknown field would stop an older member.
-func TestUnconsumedNeedsEveryMember(t *testing.T) {
-	h := &history{&State{}, t}
-	h.put(Member{ID: "a", Volume: "1", Level: LevelUnconsumed - 1})
-	topic := Topic{Name: "t", ID: "0123456789abcdef", Partitions: 1, VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1}
-	require.NoError(t, h.try(Change{Op: opCreate, Topic: &topic}))
-	marked := topic
-	marked.Unconsumed = true
-	mark := Change{Op: opUpdate, Topic: &marked}
-	require.ErrorIs(t, h.try(mark), ErrOlderMember)
-	h.put(Member{ID: "a", Volume: "1", Level: LevelUnconsumed})
-	require.NoError(t, h.try(mark))
+	held := []Change{
+		create(func(t *Topic) { t.Concurrency = 5 }),
+		create(func(t *Topic) { t.MaxSizeBytes = 1 << 30 }),
+		create(func(t *Topic) { t.Unconsumed = true }),
+	}
+	require.NoError(t, h.CheckSupported(create(func(*Topic) {})))
+	for _, c := range held {
+		require.ErrorIs(t, h.CheckSupported(c), ErrOlderMember)
+	}
+	h.put(Member{ID: "a", Volume: "1", Level: OldestPeerLevel})
+	for _, c := range held {
+		require.NoError(t, h.CheckSupported(c))
+	}
 }

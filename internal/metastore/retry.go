@@ -109,11 +109,6 @@ func (r Retry) Validate(topic string) error {
 	return nil
 }
 
-// Tracks reports whether any topic is tracked. It is linear in the number of topics.
-func (s *State) Tracks() bool {
-	return slices.ContainsFunc(s.entries, func(e *entry) bool { return e.Tracked })
-}
-
 // Downstream returns the topics that get messages from a topic: its local children and its
 // dead-letter topic. These links never form a cycle.
 func (s *State) Downstream(name string) (names []string) {
@@ -137,31 +132,6 @@ func (s *State) Downstream(name string) (names []string) {
 // rejects a change that breaks M13. before is the topic as it was, or nil.
 func (s *State) propagateRetry(name string, before *entry) error {
 	e := s.entry(name)
-	if e != nil && e.Ordered && before == nil {
-		if err := s.Knows(LevelOrdered); err != nil {
-			return err
-		}
-	}
-	if e != nil && e.Unconsumed && (before == nil || !before.Unconsumed) {
-		if err := s.Knows(LevelUnconsumed); err != nil {
-			return err
-		}
-	}
-	if e != nil && e.Limits != (Limits{}) && (before == nil || before.Limits != e.Limits) {
-		if err := s.Knows(LevelLimits); err != nil {
-			return err
-		}
-	}
-	if e != nil && e.Concurrency != 0 && e.Concurrency < e.Partitions {
-		if err := s.Knows(LevelTopicLimits); err != nil {
-			return err
-		}
-	}
-	if e != nil && e.MaxSizeBytes != 0 && (before == nil || before.MaxSizeBytes == 0) {
-		if err := s.Knows(LevelMaxSize); err != nil {
-			return err
-		}
-	}
 	if e != nil && (e.Expiry != "" || e.Spare) {
 		if err := s.Knows(LevelExpire); err != nil {
 			return err

@@ -7,8 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
-
-	"narad/env/vfs"
 )
 
 func trackedTopic(name, target string) Topic {
@@ -91,28 +89,4 @@ func TestRemoteChildIsNoDeadLetterTopic(t *testing.T) {
 	s := &State{entries: []*entry{parent}}
 	_, err := s.Apply(Change{Op: opCreate, Topic: new(trackedTopic("a", "far"))})
 	require.ErrorContains(t, err, "far cannot be both a child and a dead-letter topic")
-}
-
-// Older binaries read versions up to 2, or up to 3.
-func TestTrackingRaisesTheFormat(t *testing.T) {
-	l, err := openFiles(t, nil, nil)
-	require.NoError(t, err)
-	requireVersions := func(snapshot, journal byte) {
-		t.Helper()
-		s, err := vfs.ReadFile(l.dir, snapshotName, 1<<20)
-		require.NoError(t, err)
-		j, err := vfs.ReadFile(l.dir, journalName, 1<<20)
-		require.NoError(t, err)
-		require.Equal(t, []byte{snapshot, journal}, []byte{s[8], j[8]})
-		l, err = openFiles(t, s, j)
-		require.NoError(t, err)
-	}
-	require.NoError(t, l.Create(linkableTopic("plain")))
-	require.Error(t, l.Create(trackedTopic("a", "absent")))
-	requireVersions(2, 2)
-	require.NoError(t, l.Create(trackedTopic("a", "")))
-	requireVersions(2, 3)
-	require.NoError(t, l.Delete("a", relativeID))
-	requireVersions(3, tombstoneVersion)
-	requireVersions(tombstoneVersion, tombstoneVersion)
 }

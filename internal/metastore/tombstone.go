@@ -30,9 +30,6 @@ func (s *State) HasTopicTombstone(id base.Incarnation) bool {
 	return found
 }
 
-// TopicTombstones returns the number of topic tombstones. Once positive, it stays so.
-func (s *State) TopicTombstones() int { return len(s.tombstones) }
-
 func (s *State) findTombstone(id base.Incarnation) (int, bool) {
 	return slices.BinarySearchFunc(s.tombstones, id, func(t topicTombstone, id base.Incarnation) int {
 		return cmp.Compare(t.ID, id)

@@ -126,14 +126,14 @@ var ErrTwoPasswords = errors.New("the user already has two passwords; drop the o
 // ErrTwoPasswords, ErrOlderMember.
 func RotatePassword(name string, hash []byte, atMs int64) Change {
 	user := &userRecord{Name: name, PasswordHash: bytes.Clone(hash), UpdatedAtMs: atMs}
-	return Change{Op: opRotatePassword, User: user, Level: LevelCredentials}
+	return Change{Op: opRotatePassword, User: user, Level: OldestPeerLevel}
 }
 
 // DropOldPassword returns a change that leaves a user only the newest password. Errors:
 // ErrUserNotFound, ErrOlderMember.
 func DropOldPassword(name string, atMs int64) Change {
 	user := &userRecord{Name: name, UpdatedAtMs: atMs}
-	return Change{Op: opDropOldPassword, User: user, Level: LevelCredentials}
+	return Change{Op: opDropOldPassword, User: user, Level: OldestPeerLevel}
 }
 
 func checkHash(hash []byte) error {

@@ -86,7 +86,7 @@ func (c *Call) applyReceipts(topic string, items []ReceiptItem, remove bool) err
 // Once a lease has ended, the engine knows its receipt only by the message's place and sum. A user
 // who lists or replays a message learns both, and could delete it without having received it.
 func (b *Broker) SignReceipt(r engine.Receipt) engine.Receipt {
-	if b.signsReceipts() {
+	if b.Secured() {
 		r.Signatures = b.signaturesOf(r)
 	}
 	return r
@@ -94,7 +94,7 @@ func (b *Broker) SignReceipt(r engine.Receipt) engine.Receipt {
 
 // hasIssued reports whether r may have come from SignReceipt, on any node.
 func (b *Broker) hasIssued(r engine.Receipt) bool {
-	if !b.signsReceipts() {
+	if !b.Secured() {
 		return true
 	}
 	for _, signature := range b.signaturesOf(r) {
@@ -103,10 +103,6 @@ func (b *Broker) hasIssued(r engine.Receipt) bool {
 		}
 	}
 	return false
-}
-
-func (b *Broker) signsReceipts() bool {
-	return b.Secured() && b.state().Knows(metastore.LevelCredentials) == nil
 }
 
 func (b *Broker) signaturesOf(r engine.Receipt) [2]uint64 {

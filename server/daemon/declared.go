@@ -189,7 +189,8 @@ func (n *daemon) tryDeclaring(ctx context.Context) (obstacle, err error) {
 
 // isFileAtFault reports whether applying the file again would fail again.
 func isFileAtFault(err error) bool {
-	mayPass := errors.Is(err, metastore.ErrTooFewNodes) || errors.Is(err, broker.ErrCredentials)
+	mayPass := errors.Is(err, metastore.ErrTooFewNodes) || errors.Is(err, broker.ErrCredentials) ||
+		errors.Is(err, metastore.ErrOlderMember)
 	return !mayPass && broker.Classify(err).Code.IsClientFault()
 }
 
