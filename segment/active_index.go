@@ -76,18 +76,18 @@ func (l *Log) saveActiveIndex(s *segment, minGrowth int64) {
 
 // scanAfterIndex is like scanActive, but skips what the saved index covers. It returns false if
 // the whole segment must be scanned. That scan also reports any error that this one has met.
-func (l *Log) scanAfterIndex(s *segment) (_ tail, ok bool) {
+func (l *Log) scanAfterIndex(s *segment) (_ Plan, ok bool) {
 	b, err := vfs.ReadFile(l.dir, ActiveIndexFile, maxIndexBytes)
 	if err != nil {
-		return tail{}, false
+		return Plan{}, false
 	}
 	x, err := ParseIndex(b)
 	if err != nil || x.Base != s.base {
-		return tail{}, false
+		return Plan{}, false
 	}
 	last, err := headerAt(s.file, x.LastAt)
 	if err != nil {
-		return tail{}, false
+		return Plan{}, false
 	}
 
 	// The scan must also see the frame that the bounds describe, to compare the two (G10). After a
@@ -100,15 +100,15 @@ func (l *Log) scanAfterIndex(s *segment) (_ tail, ok bool) {
 	s.index = slices.DeleteFunc(x.Entries, func(e IndexEntry) bool { return e.At >= start.At })
 
 	foundLast := false
-	t, err := l.scanActive(s, start, func(f scanned) {
+	p, err := l.scanActive(s, start, func(f scanned) {
 		foundLast = foundLast || f.at == x.LastAt && f.CRC == x.LastCRC
 	})
-	if err != nil || !foundLast || len(t.lost) > 0 {
-		return tail{}, false
+	if err != nil || !foundLast || len(p.lost()) > 0 {
+		return Plan{}, false
 	}
 	s.hinted = start.At > 0
 	s.savedBytes = x.Bytes
-	return t, true
+	return p, true
 }
 
 // reindexActive replaces the index entries that Open took from the saved index by those of a scan,

@@ -18,7 +18,7 @@ type block struct {
 	raw     []byte // the extent's bytes in the file
 	frames  []decoded
 	records [][]byte // the records of all frames
-	damages []damage // corrupt ranges within the extent
+	damages []Damage // corrupt ranges within the extent
 	suspect bool     // the extent was not exactly a sequence of intact frames
 	bytes   int      // approximate memory used, as charged to the cache
 	shared  bool     // visible to other reads, so Read must copy
@@ -41,7 +41,7 @@ func (l *Log) block(s *segment, file vfs.File, offset int64) (*block, error) {
 func (l *Log) blockByIndex(s *segment, file vfs.File, offset int64) (*block, error) {
 	x := l.locate(s, offset)
 	if x.lost {
-		return &block{file: s.name(), damages: []damage{x.damage}, extent: x.extent}, nil
+		return &block{file: s.name(), damages: []Damage{x.damage}, extent: x.extent}, nil
 	}
 	return readBlock(file, s.name(), x.extent)
 }
@@ -56,7 +56,7 @@ type extent struct {
 type located struct {
 	extent
 	lost   bool
-	damage damage
+	damage Damage
 }
 
 // locate returns the extent to read for offset. It spans from one index entry to the next, stopping
@@ -76,12 +76,12 @@ func (l *Log) locate(s *segment, offset int64) located {
 
 	for _, d := range s.lost {
 		if d.covers(offset) {
-			empty := extent{from: d.from, to: d.to, at: d.at, endAt: d.at}
+			empty := extent{from: d.From, to: d.To, at: d.At, endAt: d.At}
 			return located{extent: empty, lost: true, damage: d}
 		}
-		inExtent := x.at <= d.at && d.at < x.endAt
-		if inExtent && d.from > offset {
-			x.endAt, x.to = d.at, d.from
+		inExtent := x.at <= d.At && d.At < x.endAt
+		if inExtent && d.From > offset {
+			x.endAt, x.to = d.At, d.From
 			break
 		}
 	}
@@ -190,17 +190,17 @@ func decodeIntactFrames(buf []byte, name string, x extent) (*block, error) {
 	b := newBlock(buf, name, x)
 	b.suspect = true
 	s := scanner{file: bytes.NewReader(buf), size: int64(len(buf)), limit: x.to, sums: true}
-	_, _, lost, err := s.scan(x.from, func(found scanned) {
+	plan, err := s.scan(x.from, func(found scanned) {
 		f, _, err := record.ParseFrame(buf[found.at:])
 		if err != nil {
-			d := damage{at: x.at + found.at, from: found.Base, to: found.Next(), cause: err}
+			d := Damage{At: x.at + found.at, From: found.Base, To: found.Next(), Cause: err}
 			b.damages = append(b.damages, d)
 			return
 		}
 		b.add(f)
 	})
-	for _, d := range lost {
-		d.at += x.at // the scan's positions are relative to buf
+	for _, d := range plan.lost() {
+		d.At += x.at // the scan's positions are relative to buf
 		b.damages = append(b.damages, d)
 	}
 	return b, err
@@ -237,7 +237,7 @@ func (b *block) corrupt(offset int64, cause error) *CorruptError {
 	at := b.at
 	for _, d := range b.damages {
 		if d.covers(offset) {
-			at, cause = d.at, d.cause
+			at, cause = d.At, d.Cause
 		}
 	}
 	return &CorruptError{File: b.file, At: at, Offset: offset, Cause: cause}

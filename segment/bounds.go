@@ -206,19 +206,26 @@ func (b *boundary) frame(f scanned) {
 	}
 }
 
-// checkEnd returns an error if the segment, which ends at byte at and offset next, stops short of
-// the recorded end or has a different frame there. A corrupt frame there loses only its own
-// offsets.
-func (l *Log) checkEnd(b boundary, name string, at, next int64) error {
+// otherFrame describes an intact frame that contradicts the recorded end. A corrupt frame there
+// loses only its own offsets.
+func (b boundary) otherFrame() (at int64, detail string, found bool) {
 	switch {
-	case next < b.End:
-		return l.boundsError(name, at, ErrEndMissing, "next offset was %d and is now %d", b.End, next)
 	case b.over != nil:
-		return l.boundsError(name, b.over.at, ErrOtherFrame,
-			"expected a frame boundary at offset %d", b.End)
+		return b.over.at, fmt.Sprintf("expected a frame boundary at offset %d", b.End), true
 	case b.found != nil && b.HasCRC && b.found.CRC != b.CRC:
-		return l.boundsError(name, b.found.at, ErrOtherFrame,
-			"checksum is %08x, expected %08x", b.found.CRC, b.CRC)
+		return b.found.at, fmt.Sprintf("checksum is %08x, expected %08x", b.found.CRC, b.CRC), true
+	}
+	return 0, "", false
+}
+
+// checkEnd returns an error if the segment, which ends at byte at and offset next, stops short of
+// the recorded end or has a different frame there.
+func (l *Log) checkEnd(b boundary, name string, at, next int64) error {
+	if next < b.End {
+		return l.boundsError(name, at, ErrEndMissing, "next offset was %d and is now %d", b.End, next)
+	}
+	if at, detail, found := b.otherFrame(); found {
+		return l.boundsError(name, at, ErrOtherFrame, "%s", detail)
 	}
 	return nil
 }
@@ -240,7 +247,7 @@ func (l *Log) checkSealed(s *segment, b Bounds) error {
 
 	last := boundary{Bounds: b}
 	scan := scanner{file: file, name: s.name(), size: s.size, limit: s.end}
-	if _, _, _, err := scan.scan(s.base, last.frame); err != nil {
+	if _, err := scan.scan(s.base, last.frame); err != nil {
 		return err
 	}
 	if last.found == nil {

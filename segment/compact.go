@@ -230,8 +230,8 @@ func (l *Log) writeTemp(s *segment, write func(io.Writer) error) error {
 
 func verifySegment(file vfs.File, s *segment) error {
 	scan := scanner{file: file, size: s.size, limit: s.end, sums: true}
-	end, next, lost, err := scan.scan(s.base, func(scanned) {})
-	if err == nil && (end != s.size || next != s.end || len(lost) > 0) {
+	p, err := scan.scan(s.base, func(scanned) {})
+	if err == nil && (p.End != s.size || p.Next != s.end || len(p.lost()) > 0) {
 		return ErrReadBack
 	}
 	return err

@@ -154,5 +154,5 @@
 // # Reading order
 //
 // log.go defines the state. From there, follow a commit through commit.go and writer.go, a read
-// through read.go and block.go, and recovery through recover.go and scan.go.
+// through read.go and block.go, and recovery through recover.go, plan.go and scan.go.
 package segment

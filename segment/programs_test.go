@@ -161,7 +161,7 @@ func (u *warmState) addTo(h *sum) {
 		h.add(int(e.Offset), int(e.At))
 	}
 	for _, d := range u.lost {
-		h.add(int(d.at), int(d.from), int(d.to))
+		h.add(int(d.At), int(d.From), int(d.To))
 	}
 }
 

@@ -346,7 +346,8 @@ func TestSearchIsBounded(t *testing.T) {
 	b := append([]byte{1}, plausible(size)...)
 	for _, limit := range []int64{math.MaxInt64, 1000} {
 		s := scanner{file: bytes.NewReader(b), name: fileName(0), size: int64(len(b)), limit: limit, sums: true}
-		_, _, lost, err := s.scan(0, func(scanned) {})
+		plan, err := s.scan(0, func(scanned) {})
+		lost := plan.lost()
 		require.True(t, s.exhausted)
 		require.LessOrEqual(t, s.hashed, s.searchBudget()+size)
 		if limit == math.MaxInt64 {
@@ -355,7 +356,7 @@ func TestSearchIsBounded(t *testing.T) {
 			continue
 		}
 		require.NoError(t, err)
-		require.Equal(t, int64(1000), lost[0].to)
+		require.Equal(t, int64(1000), lost[0].To)
 	}
 }
 

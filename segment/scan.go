@@ -11,15 +11,6 @@ import (
 	"narad/internal/record"
 )
 
-// damage is a byte range with no readable frame, and the offsets lost with it.
-type damage struct {
-	at       int64 // first byte
-	from, to int64 // offsets [from, to)
-	cause    error
-}
-
-func (d damage) covers(offset int64) bool { return d.from <= offset && offset < d.to }
-
 // scanned is a frame that a scan accepted.
 type scanned struct {
 	at int64
@@ -82,16 +73,14 @@ const (
 
 // scan reads the file from the start, expecting offset base, and calls keep for each frame whose
 // offset continues the chain. Where the chain breaks, it searches for the next intact frame by
-// magic and checksum, and reports the range in between as lost.
-//
-// end and next are the byte position and the offset after the last accepted frame. No intact frame
-// follows end.
-func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []damage, err error) {
+// magic and checksum, and reports the range in between as damage. After an error, the plan covers
+// the bytes before it.
+func (s *scanner) scan(base int64, keep func(scanned)) (Plan, error) {
 	return s.scanFrom(IndexEntry{Offset: base}, keep)
 }
 
 // scanFrom is like scan, but begins with the frame at start.
-func (s *scanner) scanFrom(start IndexEntry, keep func(scanned)) (end, next int64, lost []damage, err error) {
+func (s *scanner) scanFrom(start IndexEntry, keep func(scanned)) (Plan, error) {
 	var pending scanned // accepted on its header alone; not yet passed to keep
 	hasPending := false
 	flush := func() {
@@ -100,98 +89,94 @@ func (s *scanner) scanFrom(start IndexEntry, keep func(scanned)) (end, next int6
 			hasPending = false
 		}
 	}
-	end, next = start.At, start.Offset
+	p := Plan{End: start.At, Next: start.Offset}
 	for {
-		f, cause, err := s.frameAt(end, next)
+		f, cause, err := s.frameAt(p.End, p.Next)
 		if s.sums && cause != nil && err == nil {
 			// The fault may have been in the read (G7), and a bad last frame is truncated.
 			s.window = s.window[:0]
-			f, cause, err = s.frameAt(end, next)
+			f, cause, err = s.frameAt(p.End, p.Next)
 		}
 		if err != nil {
-			return 0, 0, nil, err
+			return p, err
 		}
 		if cause == nil {
 			flush()
 			pending, hasPending = f, true
-			end, next = f.endAt(), f.Next()
+			p.End, p.Next = f.endAt(), f.Next()
 			continue
 		}
-		hasAllOffsets := s.isNewest() || next == s.limit
-		if end == s.size && hasAllOffsets {
+		hasAllOffsets := s.isNewest() || p.Next == s.limit
+		if p.End == s.size && hasAllOffsets {
 			flush()
-			return end, next, lost, nil
+			return p, nil
 		}
 
 		// The chain is broken. Find where the corruption starts.
 		if s.isNewest() {
 			if err := s.misplaced(f, cause); err != nil {
-				return 0, 0, nil, err
+				flush()
+				return p, err
 			}
 		}
-		d := damage{at: end, from: next, cause: cause}
+		d := Damage{At: p.End, From: p.Next, Cause: cause}
 		if hasPending && !s.sums {
 			// The header that led here was not verified, and may itself be corrupt.
 			intact, err := s.intact(pending)
 			if err != nil {
-				return 0, 0, nil, err
+				return p, err
 			}
 			if !intact {
-				d = damage{at: pending.at, from: pending.Base, cause: record.ErrChecksum}
+				d = Damage{At: pending.at, From: pending.Base, Cause: record.ErrChecksum}
+				p.End, p.Next = d.At, d.From
 				hasPending = false
 			}
 		}
 		flush()
 
 		// Find where it ends.
-		f, found, err := s.search(d.at, d.from)
+		f, found, err := s.search(d.At, d.From)
 		if err != nil {
-			return 0, 0, nil, err
+			return p, err
 		}
 		if s.exhausted && s.isNewest() { // truncating could lose frames
-			return 0, 0, nil, &DamageError{File: s.name, At: d.at, Cause: errUndecided}
+			return p, &DamageError{File: s.name, At: d.At, Cause: errUndecided}
 		}
 		if !found {
-			return s.endInDamage(d, lost)
+			return s.endInDamage(p, d)
 		}
-		if f.Base > d.from {
-			d.to = f.Base
-			lost = append(lost, d)
-		}
+		d.Size, d.To = f.at-d.At, f.Base
+		p.Damage = append(p.Damage, d)
 		keep(f)
-		end, next = f.endAt(), f.Next()
+		p.End, p.Next = f.endAt(), f.Next()
 	}
 }
 
-// endInDamage returns the results of a scan that found no intact frame after the corruption that
-// starts at d. earlier holds the ranges lost before it.
-func (s *scanner) endInDamage(d damage, earlier []damage) (end, next int64, lost []damage, err error) {
-	lost = earlier
+// endInDamage completes the plan of a scan that found no intact frame after the start of d.
+func (s *scanner) endInDamage(p Plan, d Damage) (Plan, error) {
 	if !s.isNewest() {
-		// Every offset up to the successor's base existed.
-		if d.from < s.limit {
-			d.to = s.limit
-			lost = append(lost, d)
-		}
-		return d.at, d.from, lost, nil
+		d.Size, d.To = s.size-d.At, s.limit // every offset up to the successor's base existed
+		p.Damage = append(p.Damage, d)
+		return p, nil
 	}
-
-	offsets, end, err := DamagedTail(s.file, d.at, d.from, s.size, s.recorded)
+	offsets, end, err := damagedTail(s.file, d.At, d.From, s.size, s.recorded)
 	if err != nil {
-		return 0, 0, nil, err
+		return p, err
 	}
-	if offsets > 0 { // they may have been visible, so they must not be reassigned (G2)
-		d.to = d.from + offsets
-		lost = append(lost, d)
+	// The lost offsets may have been visible, so they must not be reassigned (G2).
+	d.Size, d.To = end-d.At, d.From+offsets
+	if d.Size > 0 || offsets > 0 {
+		p.Damage = append(p.Damage, d)
 	}
-	return end, d.from + offsets, lost, nil
+	p.End, p.Next = end, d.To
+	return p, nil
 }
 
-// DamagedTail judges the bytes after the last intact frame of the newest segment. They begin at
+// damagedTail judges the bytes after the last intact frame of the newest segment. They begin at
 // byte at of a file of the given size, where offset from is expected. recorded is the end in the
 // log's bounds, or 0. The bytes up to end are damage, which stays in the file and has cost that
 // many offsets. The rest is a torn write, which [Open] truncates.
-func DamagedTail(file io.ReaderAt, at, from, size, recorded int64) (offsets, end int64, err error) {
+func damagedTail(file io.ReaderAt, at, from, size, recorded int64) (offsets, end int64, err error) {
 	s := scanner{file: file, size: size, limit: noLimit}
 	unreadable, err := s.endsUnreadable(at)
 	if err != nil {

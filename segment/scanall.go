@@ -99,14 +99,17 @@ func (w *logWalk) readSegment(s *segment, limit int64) error {
 func intactFrames(file vfs.File, s *segment, limit int64) (frames []scanned, end int64, err error) {
 	keep := func(f scanned) { frames = append(frames, f) }
 	scan := scanner{file: file, name: s.name(), size: s.size, limit: limit, sums: true}
-	_, end, _, err = scan.scan(s.base, keep)
+	plan, err := scan.scan(s.base, keep)
 	if _, refused := errors.AsType[*DamageError](err); refused {
 		// Only the newest segment is ever refused. With a limit, the scanner skips the damage.
 		frames = nil
 		scan = scanner{file: file, name: s.name(), size: s.size, limit: noLimit - 1, sums: true}
-		_, end, _, err = scan.scan(s.base, keep)
+		plan, err = scan.scan(s.base, keep)
 	}
-	return frames, end, err
+	if err != nil {
+		return frames, 0, err
+	}
+	return frames, plan.Next, nil
 }
 
 // readFrame visits a frame's records. The next skipTo reports any that cannot be decoded.

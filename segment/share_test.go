@@ -342,7 +342,7 @@ func fileCRC(t testing.TB, dir vfs.Dir, offset int64) (crc uint32) {
 	size, err := f.Size()
 	require.NoError(t, err)
 	s := scanner{file: f, size: size, limit: offset + 1, sums: true}
-	_, _, _, err = s.scan(0, func(f scanned) { crc = f.CRC })
+	_, err = s.scan(0, func(f scanned) { crc = f.CRC })
 	require.NoError(t, err)
 	return crc
 }

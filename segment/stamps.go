@@ -42,7 +42,7 @@ func scanEnding(file vfs.File, base, end, size int64) (e ending, err error) {
 	for _, sums := range []bool{false, true} {
 		var found *scanned
 		scan := scanner{file: file, size: size, limit: end, sums: sums}
-		if _, _, _, err := scan.scan(base, func(f scanned) { found = f.copyTo(found) }); err != nil {
+		if _, err := scan.scan(base, func(f scanned) { found = f.copyTo(found) }); err != nil {
 			return e, err
 		}
 		if found == nil {

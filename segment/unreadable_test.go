@@ -43,7 +43,7 @@ func withBadPage(t *testing.T, name string, page int64, test func(*env.Env, vfs.
 		require.NoError(t, err)
 		base, _ := parseName(name, fileSuffix)
 		s := scanner{file: bytes.NewReader(b), size: int64(len(b)), limit: noLimit}
-		_, _, _, err = s.scan(base, func(f scanned) {
+		_, err = s.scan(base, func(f scanned) {
 			if f.at < (page+1)*vfs.PageSize && f.endAt() > page*vfs.PageSize {
 				hit = append(hit, f.Base)
 			}

@@ -153,9 +153,12 @@ func verifyFile(dir vfs.Dir, s *segment) (lost []Loss, _ error) {
 	window := verifyWindows.Get().(*[windowBytes]byte)
 	defer verifyWindows.Put(window)
 	scan := scanner{file: file, name: s.name(), size: size, limit: s.end, sums: true, window: window[:0]}
-	_, _, damages, err := scan.scan(s.base, func(scanned) {})
-	for _, d := range damages {
-		lost = append(lost, Loss{File: s.name(), From: d.from, To: d.to, Cause: d.cause})
+	plan, err := scan.scan(s.base, func(scanned) {})
+	if err != nil {
+		return nil, err
 	}
-	return lost, err
+	for _, d := range plan.lost() {
+		lost = append(lost, Loss{File: s.name(), From: d.From, To: d.To, Cause: d.Cause})
+	}
+	return lost, nil
 }

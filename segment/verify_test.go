@@ -111,7 +111,8 @@ func (f *countedReads) ReadAt(b []byte, off int64) (int, error) {
 func TestScanEndsWithAFileThatHasShrunk(t *testing.T) {
 	file := &countedReads{Reader: bytes.NewReader(make([]byte, 100))}
 	s := scanner{file: file, size: 1 << 20, limit: 1, sums: true}
-	_, _, lost, err := s.scan(0, func(scanned) {})
+	plan, err := s.scan(0, func(scanned) {})
+	lost := plan.lost()
 	require.NoError(t, err)
 	require.Len(t, lost, 1)
 	require.Less(t, file.reads, 10)

@@ -5,8 +5,10 @@ import (
 	"encoding/binary"
 	"io"
 	"math/rand/v2"
+	"path"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -86,11 +88,11 @@ func TestRefusedPartitions(t *testing.T) {
 	require.NotNil(t, other)
 	require.Zero(t, other.Offset)
 
-	base, ok := parseLogName(log2[strings.LastIndex(log2, "/")+1:])
+	base, ok := segment.ParseFileName(log2[strings.LastIndex(log2, "/")+1:])
 	require.True(t, ok)
 	end := base + 1
 	index := segment.AppendIndex(nil, segment.Index{Base: base, End: end, Bytes: int64(len(m.bytes(log2))), Entries: []segment.IndexEntry{{Offset: base}}})
-	name := strings.TrimSuffix(log2, logSuffix) + ".idx"
+	name := strings.TrimSuffix(log2, ".log") + ".idx"
 	missing := find(m.with(name, index), "log-missing")
 	require.NotNil(t, missing)
 	require.Equal(t, name, missing.File)
@@ -331,3 +333,16 @@ func codes(r *Report) (list []string) {
 }
 
 var _ vfs.FS = (*memory)(nil)
+
+// The server refuses a newest segment in which its search for a frame gives up.
+func TestSearchGivesUpWhereTheServersDoes(t *testing.T) {
+	const size = 1 << 20
+	base, _ := strconv.ParseInt(strings.TrimSuffix(path.Base(log2), ".log"), 10, 64)
+	frame := record.AppendFrame(nil, base, record.AppendRecord(nil, nil, 1, make([]byte, size/2)))
+	b := append([]byte{1}, bytes.Repeat(frame[:record.FrameHeaderSize], 200)...)
+	b = append(b, bytes.Repeat([]byte{1}, size)...)
+
+	r := fixture(t).without("clean").with(log2, b).verify()
+	require.Contains(t, codes(r), "search-given-up")
+	require.NotContains(t, codes(r), "log-torn-tail")
+}

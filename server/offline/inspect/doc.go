@@ -8,12 +8,13 @@
 //	N1  Inspection changes nothing. Every file and directory is opened through [vfs.ReadOnly].
 //	    The data directory's lock is taken but never created.
 //	N2  Any input yields a report, never a panic. Memory is bounded by a few read windows, one
-//	    frame (16 MiB) and the bytes that follow damage in a WAL segment, or by one ledger
-//	    journal. The search for frames after damage has a budget, so crafted contents cannot make
-//	    it run forever.
+//	    frame (16 MiB), the list of one file's damage and the bytes that follow damage in a WAL
+//	    segment, or by one ledger journal. The search for frames after damage has a budget, so
+//	    crafted contents cannot make it run forever.
 //	N3  Verdicts match the server's: a finding describes what the server would truncate, reject or
-//	    skip on its next start. The verdict on a WAL is the [wal.Plan] that the server applies.
-//	    The other codecs come from record, committer, ledger and metastore.
+//	    skip on its next start. The verdict on a WAL is the [wal.Plan] that the server applies, and
+//	    that on a segment is its [segment.Plan]. The other codecs come from record, committer,
+//	    ledger and metastore.
 //	N4  The report is sorted by name, so identical files give identical reports.
 //
 // # Depth
@@ -41,6 +42,5 @@
 //
 // report.go defines the result, which is also the output of `narad inspect --json`. Run, in
 // inspect.go, classifies the path. From there, each kind of directory or file has one method of
-// inspector, starting with dataDirectory in topics.go. The scanner in log.go is the part that
-// must follow the server's recovery most closely (N3).
+// inspector, starting with dataDirectory in topics.go.
 package inspect

@@ -9,6 +9,8 @@ import (
 	"narad/segment"
 )
 
+const effectRefused = "The server refuses every call to this partition."
+
 // indexFile inspects a sealed segment's index. Indexes are hints that the server validates and
 // rebuilds.
 func (x *inspector) indexFile(d vfs.Dir, n *Node) *segment.Index {
@@ -112,29 +114,17 @@ func (x *inspector) partitionOf(identity uint64) string {
 
 // checkBounds checks a partition log against its bounds, as the server does at startup.
 func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) {
-	const effect = "The server refuses every call to this partition."
 	switch {
 	case s == nil:
 	case p.Oldest > s.Oldest:
 		x.damage(n, -1, 0, "log-oldest-missing",
 			fmt.Sprintf("the log started at offset %d but now starts at %d", s.Oldest, p.Oldest),
-			effect, restoreOr(AcceptLog))
+			effectRefused, restoreOr(AcceptLog))
 	case p.HighWatermark < s.End:
 		x.damage(n, -1, 0, "log-end-missing",
 			fmt.Sprintf("the log's durable end offset was %d but is now %d",
 				s.End, p.HighWatermark),
-			effect, restoreOr(AcceptLog))
-	case s.HasCRC:
-		for _, c := range n.Children {
-			isNewest := c.Log != nil && !c.Log.Sealed
-			if isNewest && c.Log.lastNext == s.End && c.Log.lastCRC != s.CRC {
-				x.damage(c, c.Log.End, 0, "log-other-frame",
-					fmt.Sprintf("the frame ending at offset %d has checksum %08x, "+
-						"but the committed frame had %08x",
-						s.End, c.Log.lastCRC, s.CRC),
-					effect, restoreOr(AcceptLog))
-			}
-		}
+			effectRefused, restoreOr(AcceptLog))
 	}
 }
 
@@ -169,13 +159,13 @@ func contradicts(index *segment.Index, seg *LogSegment) bool {
 // checkSuccessor reports an index for the newest segment or a later one. Only sealed segments are
 // indexed, so the following segment must be missing.
 func (x *inspector) checkSuccessor(n *Node, index *segment.Index, newest int64) {
-	base, ok := parseIndexName(n.Name)
+	base, ok := segment.ParseIndexName(n.Name)
 	usable := index != nil && ok && index.Base == base
 	if !usable || base < newest {
 		return
 	}
 	x.damage(n, 0, 0, "log-missing",
 		fmt.Sprintf("the segment starting at offset %d is missing", index.End),
-		"The server refuses every call to this partition.",
+		effectRefused,
 		restoreOr(AcceptLog))
 }

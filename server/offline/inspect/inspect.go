@@ -10,6 +10,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
+	"narad/segment"
 	"narad/wal"
 )
 
@@ -239,7 +240,7 @@ func kindOfDir(name string, entries []vfs.Info) Kind {
 	for _, e := range entries {
 		has[e.Name] = true
 		_, isWAL := wal.ParseSegmentName(e.Name)
-		_, isLog := parseLogName(e.Name)
+		_, isLog := segment.ParseFileName(e.Name)
 		_, isPartition := parsePartitionName(e.Name)
 		switch {
 		case !e.Dir:

@@ -19,7 +19,7 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 
 	var bases []int64 // of the segments, ascending like the entries
 	for _, e := range entries {
-		if base, ok := parseLogName(e.Name); ok && !e.Dir {
+		if base, ok := segment.ParseFileName(e.Name); ok && !e.Dir {
 			bases = append(bases, base)
 		}
 	}
@@ -87,7 +87,18 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 	}
 	// The log comes last, or on a running server the other files would seem to be ahead of it.
 	for i, c := range logs {
-		x.partitionLog(d, c, bases, i, &stamp, p)
+		file := segment.PlanOptions{Base: bases[i], Limit: math.MaxInt64}
+		if i+1 < len(bases) {
+			file.Limit = bases[i+1]
+		}
+		if bounds != nil {
+			file.Bounds = bounds.Bounds
+		}
+		x.open(d, c, func(s *source) { x.logSegment(c, s, file, &stamp) })
+		if c.Log != nil { // or the file could not be opened
+			p.Lost += c.Log.Lost
+			p.HighWatermark = max(p.HighWatermark, c.Log.Next)
+		}
 	}
 
 	// With an unreadable file, the log's extent is unknown and the cross-checks would mislead.
@@ -115,28 +126,8 @@ func (x *inspector) checkLogEnd(n *Node, o owner) {
 		x.damage(n, -1, 0, "log-shorter-than-it-was",
 			fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d",
 				was, is),
-			"The server refuses every call to this partition.", restoreOr(AcceptLog))
+			effectRefused, restoreOr(AcceptLog))
 	}
-}
-
-// partitionLog inspects the segment that starts at bases[at], and adds it to p.
-func (x *inspector) partitionLog(
-	d vfs.Dir, n *Node, bases []int64, at int, stamp *int64, p *Partition,
-) {
-	limit := int64(math.MaxInt64)
-	if at < len(bases)-1 {
-		limit = bases[at+1]
-	}
-	var recorded int64
-	if limit == math.MaxInt64 {
-		recorded = segment.ReadBounds(d).End
-	}
-	x.open(d, n, func(s *source) { x.logSegment(n, s, bases[at], limit, recorded, stamp) })
-	if n.Log == nil {
-		return // the file could not be opened
-	}
-	p.Lost += n.Log.Lost
-	p.HighWatermark = max(p.HighWatermark, n.Log.Next)
 }
 
 // checkConsumerState recovers the consumer state as the server would, and checks it against the

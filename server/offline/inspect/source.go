@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"narad/env/vfs"
+	"narad/segment"
 )
 
 // windowBytes is the read size. windowKept is the largest buffer retained after a large frame.
@@ -18,6 +19,8 @@ type source struct {
 	file  vfs.File
 	size  int64 // number of bytes to read
 	meter *meter
+	// padding is the number of bytes at the end that read as zeros; see freezePadding.
+	padding int64
 
 	window []byte
 	start  int64 // file offset of window[0]
@@ -32,6 +35,31 @@ type readError struct {
 func (e *readError) Error() string { return fmt.Sprintf("read at byte %d: %v", e.offset, e.cause) }
 
 func (e *readError) Unwrap() error { return e.cause }
+
+// freezePadding makes the zeros at the end of the newest segment stay zeros for this source. A
+// running server overwrites them, and a scan that met zeros and then a frame would report a gap.
+func (s *source) freezePadding() {
+	if end, err := segment.DataEnd(s.file, 0, s.size); err == nil { // or the scan reports it
+		s.padding = s.size - end
+	}
+}
+
+// ReadAt implements io.ReaderAt for bytes below s.size. It bypasses the window.
+func (s *source) ReadAt(b []byte, off int64) (n int, err error) {
+	data := min(max(s.size-s.padding-off, 0), int64(len(b)))
+	if data > 0 {
+		n, err = s.file.ReadAt(b[:data], off)
+	}
+	s.meter.advance(off + int64(n))
+	switch {
+	case int64(n) == data:
+		clear(b[n:])
+		return len(b), nil
+	case err == io.EOF:
+		return n, err
+	}
+	return n, &readError{off + int64(n), err}
+}
 
 // at returns n bytes starting at off, or fewer at the end of the file. They are valid until the
 // next call.
@@ -49,17 +77,6 @@ func (s *source) at(off int64, n int) ([]byte, error) {
 	return b[:min(n, len(b))], nil
 }
 
-// some returns the rest of the window from off: at least n bytes, unless the file ends first.
-func (s *source) some(off int64, n int) ([]byte, error) {
-	if _, err := s.at(off, n); err != nil {
-		return nil, err
-	}
-	if off < s.start || off >= s.windowEnd() {
-		return nil, nil // the file ends before off
-	}
-	return s.window[off-s.start:], nil
-}
-
 func (s *source) windowEnd() int64 { return s.start + int64(len(s.window)) }
 
 // fill moves the window to off. It reads ahead, but fails only if one of the first n bytes cannot
@@ -72,11 +89,10 @@ func (s *source) fill(off int64, n int) error {
 	}
 
 	s.start = off
-	got, err := s.file.ReadAt(s.window[:want], off)
+	got, err := s.ReadAt(s.window[:want], off)
 	s.window = s.window[:got]
-	s.meter.advance(off + int64(got))
-	if err != nil && err != io.EOF && got < n {
-		return &readError{off + int64(got), err}
+	if err != io.EOF && got < n {
+		return err
 	}
 	return nil
 }

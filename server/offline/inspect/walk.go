@@ -36,30 +36,10 @@ const (
 	incarnationName = "incarnation"
 	aheadName       = committer.AheadFile
 	offsetName      = committer.OffsetFile
-	logSuffix       = ".log"
-	logDigits       = 20
 	tmpSuffix       = ".tmp"
 	staleMark       = ".stale-"
 	keptMark        = ".kept-"
 )
-
-// parseLogName returns the first offset of the partition segment with this name.
-func parseLogName(name string) (base int64, ok bool) {
-	digits, ok := strings.CutSuffix(name, logSuffix)
-	if !ok || len(digits) != logDigits {
-		return 0, false
-	}
-	return parseDigits(digits)
-}
-
-// parseIndexName returns the first offset of the segment whose index has this name.
-func parseIndexName(name string) (base int64, ok bool) {
-	digits, ok := strings.CutSuffix(name, ".idx")
-	if !ok {
-		return 0, false
-	}
-	return parseLogName(digits + logSuffix)
-}
 
 // parsePartitionName returns the number of the partition whose directory has this name.
 func parsePartitionName(name string) (index int32, ok bool) {
@@ -84,8 +64,8 @@ func parseDigits(s string) (int64, bool) {
 // kindOfFile derives the kind of a file from its name.
 func kindOfFile(name string) Kind {
 	_, isWAL := wal.ParseSegmentName(name)
-	_, isLog := parseLogName(name)
-	_, isIndex := parseIndexName(name)
+	_, isLog := segment.ParseFileName(name)
+	_, isIndex := segment.ParseIndexName(name)
 	_, isRun := ledger.ParseRunName(name)
 	_, isFormat := statefile.ParseFormatName(name)
 	switch {
