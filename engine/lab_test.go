@@ -528,7 +528,7 @@ func (l *lab) onDisk(do func(topics vfs.Dir)) {
 func setID(t *testing.T, topics vfs.Dir, topic string, id base.Incarnation) {
 	dir, err := topics.OpenDir(topic)
 	require.NoError(t, err)
-	require.NoError(t, vfs.ReplaceFile(dir, metastore.IncarnationFile, []byte(id)))
+	require.NoError(t, vfs.ReplaceFile(dir, topicdir.IncarnationFile, []byte(id)))
 	require.NoError(t, dir.Close())
 }
 

@@ -34,7 +34,7 @@ var topicDamages = []topicDamage{
 	{
 		name: "file missing",
 		damage: func(t *testing.T, topics vfs.Dir) {
-			require.NoError(t, topics.Remove("t/"+metastore.IncarnationFile))
+			require.NoError(t, topics.Remove("t/"+topicdir.IncarnationFile))
 		},
 		repair:  restoreID,
 		refused: 1,

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
@@ -147,7 +148,7 @@ func isTopic(topics vfs.Dir, name string) (bool, error) {
 	}
 	defer dir.Close()
 	entries, err := dir.List()
-	return metastore.IsTopicDir(entries), err
+	return topicdir.IsTopicDir(entries), err
 }
 
 // readLocal returns the state in the files of metastore.Local, or nil if there are none.

@@ -116,26 +116,29 @@ func (s *salvager) runIn(ctx context.Context, root vfs.Dir, dir string) (err err
 	return err
 }
 
-// metadataOf returns the metadata of the data directory that contains a log, or an empty state if
-// it cannot be read. That directory may be above or below s.dir.
+// metadataOf is like findMetadata, but returns an empty state in place of nil.
 func (s *salvager) metadataOf(log string) *metastore.State {
-	if s.metadata[log] == nil {
-		s.metadata[log] = s.metadataAround(filepath.Dir(filepath.Join(s.dir, log)))
+	return cmp.Or(s.findMetadata(log), &metastore.State{})
+}
+
+// findMetadata implements [salvage.Metadata]. The data directory may be above or below s.dir.
+func (s *salvager) findMetadata(at string) *metastore.State {
+	state, cached := s.metadata[at]
+	if !cached {
+		state = s.metadataAround(filepath.Dir(filepath.Join(s.dir, at)))
+		s.metadata[at] = state
 	}
-	return s.metadata[log]
+	return state
 }
 
 func (s *salvager) metadataAround(dir string) *metastore.State {
 	if s.metadata[dir] == nil {
 		s.metadata[dir], _ = metaraft.Peek(dir)
 	}
-	if s.metadata[dir] != nil {
-		return s.metadata[dir]
-	}
-	if parent := filepath.Dir(dir); parent != dir {
+	if parent := filepath.Dir(dir); s.metadata[dir] == nil && parent != dir {
 		return s.metadataAround(parent)
 	}
-	return &metastore.State{}
+	return s.metadata[dir]
 }
 
 // find sets s.sources.
@@ -144,9 +147,9 @@ func (s *salvager) find(rootPath string) {
 	var items []salvage.Item
 	s.keptOnly = salvage.IsDataDir(root) && !s.all
 	if s.keptOnly {
-		items, s.findErr = salvage.Kept(root)
+		items, s.findErr = salvage.Kept(root, s.findMetadata)
 	} else {
-		items, s.findErr = salvage.Logs(root, rootPath)
+		items, s.findErr = salvage.Logs(root, rootPath, s.findMetadata)
 	}
 	for _, item := range items {
 		source := salvageSource{Item: item}
@@ -156,7 +159,7 @@ func (s *salvager) find(rootPath string) {
 		case !s.keptOnly:
 			source.logs = []salvage.Item{item}
 		case item.Kind.HasMessages():
-			logs, err := item.Logs(root, rootPath)
+			logs, err := item.Logs(root, rootPath, s.findMetadata)
 			source.logs, s.findErr = logs, errors.Join(s.findErr, err)
 		}
 		s.sources = append(s.sources, source)

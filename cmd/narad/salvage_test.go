@@ -356,3 +356,26 @@ func TestSalvageToATopicReportsAReadError(t *testing.T) {
 	require.ErrorIs(t, err, syscall.EIO)
 	require.ErrorContains(t, err, "so keep "+dir)
 }
+
+// A topic's name may end like that of a quarantined or a stale directory.
+func TestTopicsNamedLikeSetAsideDirectories(t *testing.T) {
+	v := volume{t, t.TempDir()}
+	p := startSmallLedger(t, v.home)
+	topics := []string{"a.kept-0123456789abcdef", "a.stale-0123456789abcdef"}
+	for _, topic := range topics {
+		require.Equal(t, exitOK, p.narad("topic", "add", topic, "--partitions=1").status)
+		job := client.Outgoing{Topic: topic, Payload: []byte(topic)}
+		require.NoError(t, p.client().Produce(t.Context(), job))
+		awaitStored(t, p.client(), topic, 1)
+	}
+	p.stop()
+
+	p = startSmallLedger(t, v.home) // it lists what it keeps at once
+	require.NotContains(t, p.narad("cluster", "members", "--detail").stdout, "topic_incarnation")
+	p.stop()
+	require.Contains(t, narad("", "salvage", v.path("")).stderr, "found no quarantined data")
+	for _, topic := range topics {
+		got, _ := salvagedPayloads(t, v.path("topics/"+topic+"/p00000"), "--topic", topic)
+		require.Equal(t, []string{topic}, got)
+	}
+}

@@ -433,9 +433,8 @@ func (d *Dispatcher) FindSpillLogs(ends []statefile.SpillEnd) error {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		address, dedup := strings.CutSuffix(name, dedupSuffix)
-		if at, ok := parseAddress(address); ok { // other names are not ours
-			d.addSpill(spillID{at, dedup}, marked[name])
+		if id, ok := parseSpillID(name); ok { // other names are not ours
+			d.addSpill(id, marked[name])
 		}
 	}
 	return d.markers.find()

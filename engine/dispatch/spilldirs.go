@@ -45,7 +45,21 @@ func (a Address) dirName() string {
 
 func (id spillID) path() string { return spillDir + "/" + id.dirName() }
 
-// parseAddress parses a spill log's directory name.
+// ParseSpillName returns the partition whose spill log or dedup log has a directory of this name.
+// The address is zero for the log of records that cannot be decoded.
+func ParseSpillName(name string) (Address, bool) {
+	id, ok := parseSpillID(name)
+	return id.Address, ok
+}
+
+// parseSpillID is the inverse of spillID.dirName.
+func parseSpillID(name string) (spillID, bool) {
+	address, dedup := strings.CutSuffix(name, dedupSuffix)
+	at, ok := parseAddress(address)
+	return spillID{at, dedup}, ok
+}
+
+// parseAddress is the inverse of Address.dirName.
 func parseAddress(name string) (a Address, ok bool) {
 	if name == unreadableName {
 		return Address{}, true

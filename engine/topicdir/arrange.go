@@ -67,7 +67,7 @@ func (t *Tree) Provide(info metastore.Topic) error {
 // Locate has refused the directory. It returns refusal if the directory may be another topic's.
 func (t *Tree) reclaim(info metastore.Topic, refusal error) error {
 	damage, ok := errors.AsType[*CorruptError](refusal)
-	if !ok || damage.File != Path(info.Name)+"/"+incarnationFile {
+	if !ok || damage.File != Path(info.Name)+"/"+IncarnationFile {
 		return refusal
 	}
 	id, err := t.IncarnationAt(info.Name)
@@ -75,11 +75,11 @@ func (t *Tree) reclaim(info metastore.Topic, refusal error) error {
 		return err
 	}
 	// A flipped bit can leave a valid ID. Only the partitions can then show whose they are.
-	ours := !incarnationID.MatchString(string(id))
+	ours := !IsIncarnation(string(id))
 	for p := range info.Partitions {
 		own := Identity(info.ID, p)
 		var found uint64
-		err := t.In(info.Name+"/"+partitionName(p), func(dir vfs.Dir) (err error) {
+		err := t.In(info.Name+"/"+PartitionName(p), func(dir vfs.Dir) (err error) {
 			found, _, err = identityOf(dir, own)
 			return err
 		})
@@ -97,7 +97,7 @@ func (t *Tree) reclaim(info metastore.Topic, refusal error) error {
 		return refusal
 	}
 	return t.In(info.Name, func(dir vfs.Dir) error {
-		return vfs.ReplaceFile(dir, incarnationFile, []byte(info.ID))
+		return vfs.ReplaceFile(dir, IncarnationFile, []byte(info.ID))
 	})
 }
 
@@ -203,7 +203,7 @@ func (r *arrangement) had(name string) bool {
 
 // create creates a new partition. A successor volume keeps any files it finds there.
 func (r *arrangement) create(p int32, since uint64) error {
-	if err := vfs.MakeDir(r.dir, partitionName(p)); err != nil {
+	if err := vfs.MakeDir(r.dir, PartitionName(p)); err != nil {
 		return err
 	}
 	r.held[p] = Holding{Since: since, Shift: r.held[p].Shift}
@@ -213,7 +213,7 @@ func (r *arrangement) create(p int32, since uint64) error {
 // createReplica is like create, but marks a partition as used if it is listed and missing. The
 // replica then counts as damaged, or a recovery could prefer it to one that has the records.
 func (r *arrangement) createReplica(p int32, since uint64) error {
-	if _, listed := r.held[p]; listed && !r.had(partitionName(p)) {
+	if _, listed := r.held[p]; listed && !r.had(PartitionName(p)) {
 		if err := vfs.ReplaceFile(r.dir, UsedName(p), nil); err != nil {
 			return err
 		}
@@ -228,9 +228,9 @@ func (r *arrangement) leave(p int32, kind Kind) error {
 			return err
 		}
 	}
-	if r.had(partitionName(p)) {
+	if r.had(PartitionName(p)) {
 		old := Copy{Partition: p, Kind: kind, Epoch: r.held[p].Since}
-		if err := old.renameFrom(r.dir, partitionName(p)); err != nil {
+		if err := old.renameFrom(r.dir, PartitionName(p)); err != nil {
 			return err
 		}
 	}
@@ -240,7 +240,7 @@ func (r *arrangement) leave(p int32, kind Kind) error {
 
 // install renames a move's incoming copy to the partition's name. It never replaces a directory.
 func (r *arrangement) install(p int32, since uint64) (err error) {
-	name := partitionName(p)
+	name := PartitionName(p)
 	incoming := Copy{Partition: p, Kind: Incoming, Epoch: since - 1}.Name()
 	_, listed := r.held[p]
 	from := incoming

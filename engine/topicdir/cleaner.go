@@ -159,7 +159,7 @@ func (t *Tree) empty(dir vfs.Dir) error {
 		return err
 	}
 	// An earlier attempt may have removed the last directory and failed before the sync (vfs D6).
-	hasOwner := slices.ContainsFunc(entries, func(e vfs.Info) bool { return e.Name == incarnationFile })
+	hasOwner := slices.ContainsFunc(entries, func(e vfs.Info) bool { return e.Name == IncarnationFile })
 	if hasOwner || slices.ContainsFunc(entries, isRemovableDir) {
 		if err := dir.Sync(); err != nil {
 			return err

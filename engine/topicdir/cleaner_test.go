@@ -19,7 +19,7 @@ func TestCleanerSparesTheNamesOfTopics(t *testing.T) {
 	f.undecided = "u"
 	require.NoError(t, f.tryRemove(stale))
 	require.NoError(t, f.tryTidy("u"))
-	require.True(t, f.has(stale+"/"+incarnationFile))
+	require.True(t, f.has(stale+"/"+IncarnationFile))
 	require.True(t, f.has("u"))
 }
 
@@ -59,7 +59,7 @@ func TestCleanerSparesAnUndecidedTopic(t *testing.T) {
 	f := newFixture(t, owned(stale, newID))
 	f.undecided = stale
 	require.NoError(t, f.tryRemove(stale))
-	require.True(t, f.has(stale+"/"+incarnationFile))
+	require.True(t, f.has(stale+"/"+IncarnationFile))
 }
 
 // A removal that failed may have taken effect (vfs D6). The retry must still make it durable before
@@ -75,7 +75,7 @@ func TestOwnerOutlastsAFailedRemoval(t *testing.T) {
 
 	syncedWithOwner := false
 	f.faults["sync "+Path(stale)] = func() error {
-		syncedWithOwner = f.has(stale + "/" + incarnationFile)
+		syncedWithOwner = f.has(stale + "/" + IncarnationFile)
 		return nil
 	}
 	require.NoError(t, f.tryRemove(stale))

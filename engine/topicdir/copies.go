@@ -45,7 +45,7 @@ var copyName = regexp.MustCompile(`^p(\d{5})\.(incoming|old|spare|aside)-(0|[1-9
 // Name returns the copy's directory name.
 func (c Copy) Name() string {
 	suffix := strings.Repeat("+", c.duplicate)
-	return fmt.Sprintf("%s.%s-%d%s", partitionName(c.Partition), c.Kind, c.Epoch, suffix)
+	return fmt.Sprintf("%s.%s-%d%s", PartitionName(c.Partition), c.Kind, c.Epoch, suffix)
 }
 
 // ParseCopy is the inverse of [Copy.Name].
@@ -73,7 +73,7 @@ func (c *Copy) Become(topic vfs.Dir, kind Kind) error {
 // It returns the copy's name, and removes a spare one.
 func SetAside(topic vfs.Dir, partition int32, kind Kind) (name string, _ error) {
 	c := Copy{Partition: partition, Kind: kind}
-	if err := c.renameFrom(topic, partitionName(partition)); err != nil {
+	if err := c.renameFrom(topic, PartitionName(partition)); err != nil {
 		return "", err
 	}
 	if err := topic.Sync(); err != nil {
@@ -113,7 +113,7 @@ func (c Copy) removeSpare(topic vfs.Dir) { _ = vfs.RemoveAll(topic, c.Name()) }
 // CreateMarked durably creates a partition's directory with one empty file, named mark. The
 // directory gets its name last, or a crash could leave it looking like a new partition.
 func CreateMarked(topic vfs.Dir, partition int32, mark string) error {
-	name := partitionName(partition)
+	name := PartitionName(partition)
 	temp := name + "." + mark
 	if err := vfs.RemoveAll(topic, temp); err != nil {
 		return err

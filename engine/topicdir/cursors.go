@@ -15,14 +15,6 @@ const CursorsName = "fanout.cursors"
 // node's wall clock is from that of the partition's last leader.
 const LeaderClockName = "leader.clock"
 
-// UsedName returns the name of a file in a topic's directory, which says that this node's copy of a
-// replicated partition has had records, and lists its files of consumer state, one to a line. The
-// file is outside the partition's directory in order to outlast the loss of everything there.
-func UsedName(partition int32) string { return partitionName(partition) + UsedSuffix }
-
-// UsedSuffix ends a [UsedName].
-const UsedSuffix = metastore.UsedSuffix
-
 // CursorsFile is the format of the cursors file.
 const CursorsFile statefile.Kind = "NARADFAN"
 

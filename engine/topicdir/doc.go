@@ -14,6 +14,7 @@
 //	owned/ID                     in a cluster, the incarnation's ownership list (list.go)
 //
 // These suffixes are legal in topic names, so they only have a meaning if no topic has the name.
+// The server and the offline tools all parse them with [ParseDir].
 //
 // # Invariants
 //

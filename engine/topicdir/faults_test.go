@@ -53,14 +53,14 @@ func contents(t *testing.T, d *disk.Disk) (all []string) {
 		}
 		for _, e := range entries {
 			switch name := path + "/" + e.Name; {
-			case staleName.MatchString(name) || strings.HasSuffix(name, ".tmp"):
+			case parseMark(name).Mark == StaleMark || strings.HasSuffix(name, ".tmp"):
 			case e.Dir:
 				walk(name)
 			case path == ListDir:
 				topic, held, err := ReadList(root, name)
 				require.NoError(t, err)
 				all = append(all, fmt.Sprint("list ", topic, slices.Sorted(maps.Keys(held))))
-			case e.Name == incarnationFile:
+			case e.Name == IncarnationFile:
 				id, _ := vfs.ReadFile(root, name, maxSmallFile)
 				all = append(all, name+"="+string(id))
 			default:
@@ -335,8 +335,8 @@ func TestEveryCallFails(t *testing.T) {
 			paths: paths{ours, log}, prepare: joined("v", 0), unsynced: "ever",
 			do: func(f *fixture) error { return f.Forget(f.opts.Store.State(), NoneAddressed) },
 			want: paths{
-				owned("t"+quarantineMark+string(newID), newID),
-				"t" + quarantineMark + string(newID) + "/p00000/log",
+				owned("t"+string(QuarantineMark)+string(newID), newID),
+				QuarantineMark.name("t", newID) + "/p00000/log",
 			},
 		},
 		"provide": {

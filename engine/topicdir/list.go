@@ -59,7 +59,7 @@ func (t *Tree) Join(volume string) error {
 			return err
 		}
 		for _, entry := range entries {
-			if incarnationID.MatchString(entry.Name) {
+			if IsIncarnation(entry.Name) {
 				t.readList(base.Incarnation(entry.Name))
 			}
 		}
@@ -110,7 +110,7 @@ func (t *Tree) singleNodeLists() (map[base.Incarnation]*list, error) {
 	}
 	lists := map[base.Incarnation]*list{}
 	for _, name := range names {
-		if id, err := t.IncarnationAt(name); err == nil && incarnationID.MatchString(string(id)) {
+		if id, err := t.IncarnationAt(name); err == nil && IsIncarnation(string(id)) {
 			lists[id] = &list{Topic: name}
 		}
 	}

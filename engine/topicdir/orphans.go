@@ -4,14 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
 	"slices"
 	"strings"
 
 	"narad/engine/event"
 	"narad/env/vfs"
 	"narad/internal/base"
-	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/wal"
 )
@@ -29,18 +27,6 @@ import (
 // Every other orphan is quarantined as topics/<name>.kept-<id>, because the metastore may be older
 // than it. If a later startup finds that incarnation in the metastore, the directory gets its name
 // back.
-const quarantineMark = ".kept-"
-
-var (
-	incarnationID  = regexp.MustCompile(`^[0-9a-f]{16}$`)
-	quarantineName = regexp.MustCompile(`\` + quarantineMark + `[0-9a-f]{16}$`)
-	marks          = regexp.MustCompile(`\.(next|stale|kept)-[0-9a-f]{16}`)
-)
-
-// isOurs reports whether an engine could have created a directory of this name in topics/.
-func isOurs(name string) bool {
-	return metastore.ValidateName(marks.ReplaceAllString(name, "")) == nil
-}
 
 // orphan describes a directory that belongs to no topic.
 type orphan struct {
@@ -61,7 +47,7 @@ func (t *Tree) examine(name string) (r orphan, err error) {
 	}
 	defer dir.Close()
 
-	id, err := vfs.ReadFile(dir, incarnationFile, maxSmallFile)
+	id, err := vfs.ReadFile(dir, IncarnationFile, maxSmallFile)
 	if ignoreMissing(err) != nil {
 		return r, err
 	}
@@ -71,7 +57,7 @@ func (t *Tree) examine(name string) (r orphan, err error) {
 			return orphan{id: r.id, ours: true, ended: true}, nil
 		}
 		// A quarantined directory is kept even if empty: its messages may be in a spill log.
-		r.mayHaveMessages = strings.HasSuffix(name, quarantineMark+string(r.id))
+		r.mayHaveMessages = strings.HasSuffix(name, QuarantineMark.name("", r.id))
 	}
 	entries, err := dir.List()
 	if err != nil {
@@ -95,7 +81,7 @@ func (t *Tree) examine(name string) (r orphan, err error) {
 		}
 	}
 
-	r.ours = metastore.IsTopicDir(entries)
+	r.ours = IsTopicDir(entries)
 	r.foreign = hasEntries && !r.ours
 	if r.foreign {
 		r.mayHaveMessages = true
@@ -103,21 +89,16 @@ func (t *Tree) examine(name string) (r orphan, err error) {
 	return r, nil
 }
 
-// isMarkedStale reports whether a directory's name proves that its incarnation has ended. The mark
-// need not be the last one: a stale directory whose incarnation file has been removed is marked
-// again with a random ID, and a power loss can then bring that file back.
-func isMarkedStale(name string, id base.Incarnation) bool {
-	return strings.Contains(name, staleMark+string(id)) && !quarantineName.MatchString(name)
-}
-
 // freeName returns an unused name in topics/. It prefers name+mark+id, but a topic or an earlier
 // directory of the same incarnation may have that name, in which case one part becomes random.
-func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) (string, error) {
+func (t *Tree) freeName(
+	topics vfs.Dir, name string, mark Mark, id base.Incarnation,
+) (string, error) {
 	for {
-		if !incarnationID.MatchString(string(id)) {
+		if !IsIncarnation(string(id)) {
 			id = NewIncarnation(t.opts.Env)
 		}
-		to := name + mark + string(id)
+		to := mark.name(name, id)
 		_, err := topics.Stat(to)
 		if errors.Is(err, fs.ErrNotExist) {
 			return to, nil
@@ -125,7 +106,7 @@ func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) 
 		if err != nil {
 			return "", err
 		}
-		if mark == staleMark { // examine takes the ID as the proof that the incarnation has ended
+		if mark == StaleMark { // examine takes the ID as the proof that the incarnation has ended
 			name = string(NewIncarnation(t.opts.Env))
 		} else {
 			id = ""
@@ -137,7 +118,7 @@ func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) 
 // directory it is, and that it may be removed (T2); [Tree.Tidy] finds that out. A directory that
 // cannot be renamed is emptied in place. A missing directory is not an error.
 func (t *Tree) MarkStale(name string, id base.Incarnation) error {
-	stale, err := t.moveAway(name, staleMark, id)
+	stale, err := t.moveAway(name, StaleMark, id)
 	if vfs.IsFixed(err) {
 		return t.emptyInPlace(name)
 	}
@@ -153,7 +134,7 @@ func (t *Tree) MarkStale(name string, id base.Incarnation) error {
 
 // moveAway durably renames topics/name and returns its new name. The name is empty if there was no
 // such directory. It comes with an error if the rename may have taken effect (vfs D6).
-func (t *Tree) moveAway(name, mark string, id base.Incarnation) (moved string, err error) {
+func (t *Tree) moveAway(name string, mark Mark, id base.Incarnation) (moved string, err error) {
 	topics, err := t.root.OpenDir(Name)
 	if err != nil {
 		return "", err
@@ -207,12 +188,12 @@ func (t *Tree) emptyInOrder(dir vfs.Dir) error {
 	if err != nil {
 		return err
 	}
-	isOwner := func(e vfs.Info) bool { return !e.Dir && e.Name == incarnationFile }
+	isOwner := func(e vfs.Info) bool { return !e.Dir && e.Name == IncarnationFile }
 	others := slices.DeleteFunc(entries, isOwner)
 	for _, remove := range []func() error{
 		func() error { return t.emptyDirs(dir, others) },
 		func() error { return t.emptyFiles(dir, others) },
-		func() error { return ignoreMissing(dir.Remove(incarnationFile)) },
+		func() error { return ignoreMissing(dir.Remove(IncarnationFile)) },
 	} {
 		if err := remove(); err != nil {
 			return err
@@ -231,9 +212,9 @@ func (t *Tree) emptyInOrder(dir vfs.Dir) error {
 // that cannot be renamed keeps its name.
 func (t *Tree) quarantineDir(name string, id base.Incarnation) (err error) {
 	kept := name
-	if !quarantineName.MatchString(name) {
+	if !isMarkedQuarantined(name) {
 		var moved string
-		moved, err = t.moveAway(name, quarantineMark, id)
+		moved, err = t.moveAway(name, QuarantineMark, id)
 		switch {
 		case moved != "": // even if the sync failed, because a retry will not find the old name
 			kept = moved
@@ -363,7 +344,7 @@ func (t *Tree) Clear(addressed Addressed) error {
 			t.postpone(name, addressed)
 			t.opts.Emit(event.TidyFailed{Name: name, Err: err})
 			continue
-		case err == nil && r.ended && staleName.MatchString(name):
+		case err == nil && r.ended && parseMark(name).Mark == StaleMark:
 			t.RemoveLater(name)
 			continue
 		}

@@ -86,7 +86,7 @@ func TestQuarantineWhoseRenameFailsLate(t *testing.T) {
 
 	f.faults["rename topics/t"] = func() error {
 		f.hook = func(disk.Op) error { return syscall.EIO } // nor can the outcome be checked
-		require.NoError(t, f.disk.Rename(Path("t"), Path("t"+quarantineMark+string(oldID))))
+		require.NoError(t, f.disk.Rename(Path("t"), Path("t"+string(QuarantineMark)+string(oldID))))
 		return syscall.EIO
 	}
 	require.ErrorIs(t, f.Tidy("t", NoneAddressed), syscall.EIO)
@@ -127,7 +127,7 @@ func TestEmptyInPlaceDuringShutdown(t *testing.T) {
 	f.Start()
 	f.Stop()
 	require.ErrorIs(t, f.MarkStale("t", oldID), ErrClosed)
-	require.True(t, f.has("t/"+incarnationFile))
+	require.True(t, f.has("t/"+IncarnationFile))
 }
 
 // T2: a directory's name says something about it only if it has the incarnation in its file.

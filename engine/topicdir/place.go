@@ -4,18 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
-	"strings"
 
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
-)
-
-const (
-	incarnationFile = metastore.IncarnationFile
-	nextMark        = ".next-"
-	staleMark       = ".stale-"
 )
 
 var (
@@ -29,15 +21,10 @@ var (
 	errMoveByHand = errors.New("move the contents there manually")
 )
 
-var staleName = regexp.MustCompile(`\` + staleMark + `[0-9a-f]{16}$`)
-
-// NextName returns the temporary directory name for the new incarnation of a purged topic.
-func NextName(info metastore.Topic) string { return info.Name + nextMark + string(info.ID) }
-
 // isNext reports whether name is the NextName of a topic in the metastore.
 func (t *Tree) isNext(name string) bool {
-	at := strings.LastIndex(name, nextMark)
-	info, found := t.opts.Store.Get(name[:max(at, 0)])
+	d := parseMark(name)
+	info, found := t.opts.Store.Get(d.Topic)
 	return found && name == NextName(info)
 }
 
@@ -57,7 +44,7 @@ func (t *Tree) Make(name string, info metastore.Topic) error {
 		return err
 	}
 	defer dir.Close()
-	if err := vfs.ReplaceFile(dir, incarnationFile, []byte(info.ID)); err != nil {
+	if err := vfs.ReplaceFile(dir, IncarnationFile, []byte(info.ID)); err != nil {
 		return err
 	}
 	if err := makePartitions(dir, 0, info.Partitions); err != nil {
@@ -75,7 +62,7 @@ func (t *Tree) Grow(name string, from, to int32) error {
 // left by an earlier attempt.
 func makePartitions(dir vfs.Dir, from, to int32) error {
 	for i := from; i < to; i++ {
-		if err := vfs.MakeDir(dir, partitionName(i)); err != nil {
+		if err := vfs.MakeDir(dir, PartitionName(i)); err != nil {
 			return err
 		}
 	}
@@ -101,7 +88,7 @@ func (t *Tree) IncarnationAt(name string) (base.Incarnation, error) {
 		return "", err
 	}
 	defer dir.Close()
-	id, err := vfs.ReadFile(dir, incarnationFile, maxSmallFile) // corrupt content is just a wrong ID
+	id, err := vfs.ReadFile(dir, IncarnationFile, maxSmallFile) // corrupt content is just a wrong ID
 	return base.Incarnation(id), err
 }
 
@@ -168,7 +155,7 @@ func (t *Tree) buildInPlace(info metastore.Topic, from string) error {
 // before the topic is served, or a later startup would quarantine it for the topic's messages.
 func (t *Tree) finishInPlace(info metastore.Topic, from string) error {
 	err := t.In(info.Name, func(dir vfs.Dir) error {
-		return vfs.ReplaceFile(dir, incarnationFile, []byte(info.ID))
+		return vfs.ReplaceFile(dir, IncarnationFile, []byte(info.ID))
 	})
 	if err != nil {
 		return err
@@ -204,7 +191,7 @@ func (t *Tree) locateOnce(info metastore.Topic) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return t.missing(info, err)
 	case err != nil:
-		return fmt.Errorf("%s/%s cannot be read: %w", Path(info.Name), incarnationFile, err)
+		return fmt.Errorf("%s/%s cannot be read: %w", Path(info.Name), IncarnationFile, err)
 	}
 	return damagedTopic(info, fmt.Errorf("the directory belongs to incarnation %.40q, but the "+
 		"topic is incarnation %q: restore the correct directory from a snapshot, or delete the "+
@@ -214,7 +201,7 @@ func (t *Tree) locateOnce(info metastore.Topic) error {
 // findMoved renames a topic's directory into place if a purge or quarantine left it under another
 // name.
 func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
-	kept := quarantineMark + string(info.ID)
+	kept := QuarantineMark.name("", info.ID)
 	for _, from := range []string{NextName(info), info.Name + kept, NextName(info) + kept} {
 		at, err := t.IncarnationAt(from)
 		// An I/O error does not prove that the directory is missing.
@@ -258,5 +245,5 @@ func (t *Tree) missing(info metastore.Topic, err error) error {
 
 // damagedTopic returns a CorruptError for a topic's incarnation file.
 func damagedTopic(info metastore.Topic, cause error) error {
-	return &CorruptError{File: Path(info.Name) + "/" + incarnationFile, Cause: cause}
+	return &CorruptError{File: Path(info.Name) + "/" + IncarnationFile, Cause: cause}
 }

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
-	"regexp"
 	"slices"
-	"strconv"
 
 	"narad/engine/event"
 	"narad/env/vfs"
@@ -39,8 +37,7 @@ func (t *Tree) Quarantined() (all []QuarantinedDir) {
 		}
 	}
 	for _, name := range slices.DeleteFunc(names, t.opts.Taken) {
-		topic := quarantineName.ReplaceAllString(name, "")
-		k := QuarantinedDir{Topic: topic, Partition: -1, Path: Path(name)}
+		k := QuarantinedDir{Topic: parseMark(name).Topic, Partition: -1, Path: Path(name)}
 		if err := t.measure(k.Path, &k); !errors.Is(err, fs.ErrNotExist) {
 			all = append(all, k)
 		}
@@ -82,19 +79,6 @@ func (t *Tree) isReported(name string) bool {
 	return t.quarantinedNames[name]
 }
 
-// partitionDir matches the directory of a partition or of one of its copies.
-var partitionDir = regexp.MustCompile(`^p(\d{5})($|\.)`)
-
-// partitionOf returns the partition that an entry in a topic's directory belongs to.
-func partitionOf(name string) (partition int32, ok bool) {
-	m := partitionDir.FindStringSubmatch(name)
-	if m == nil {
-		return 0, false
-	}
-	n, _ := strconv.Atoi(m[1]) // the pattern admits only numbers that fit
-	return int32(n), true
-}
-
 // findExtraPartitions reports non-empty directories beyond their topic's partition count, which
 // occur if the topic grew after the metastore was backed up. They stay in place, so growing the
 // topic again delivers their messages. Nothing depends on the report, so unreadable topics are
@@ -105,7 +89,7 @@ func (t *Tree) findExtraPartitions() {
 		_ = t.In(info.Name, func(dir vfs.Dir) error {
 			entries, err := dir.List()
 			for _, entry := range entries {
-				p, ok := partitionOf(entry.Name)
+				p, ok := PartitionOf(entry.Name)
 				if !ok || p < info.Partitions {
 					continue
 				}

@@ -30,7 +30,7 @@ func TestExtraPartitions(t *testing.T) {
 // A repeated request can make a rename that took effect report that its source is missing.
 func TestQuarantineWhoseRenameIsRepeated(t *testing.T) {
 	f := newFixture(t, owned("t", oldID), "t/p00000/log")
-	kept := Path("t" + quarantineMark + string(oldID))
+	kept := Path(QuarantineMark.name("t", oldID))
 	f.faults["rename topics/t"] = func() error {
 		require.NoError(t, f.disk.Rename(Path("t"), kept))
 		return syscall.ENOENT
@@ -40,7 +40,7 @@ func TestQuarantineWhoseRenameIsRepeated(t *testing.T) {
 }
 
 func TestOrphanNamedLikeAPurgeOfNoTopic(t *testing.T) {
-	f := newFixture(t, owned(nextMark, oldID), nextMark+"/p00000/log")
+	f := newFixture(t, owned(string(NextMark), oldID), string(NextMark)+"/p00000/log")
 	require.NoError(t, f.Clear(NoneAddressed))
 	require.Len(t, f.Quarantined(), 1)
 }

@@ -12,9 +12,6 @@ import (
 	"narad/internal/metastore"
 )
 
-// Name is the directory that holds all topics, relative to the data directory.
-const Name = "topics"
-
 // maxSmallFile limits the reads of incarnation and bounds files, which are far smaller unless they
 // are corrupt.
 const maxSmallFile = 1 << 20
@@ -68,14 +65,6 @@ func New(o Options) *Tree {
 		unidentified:     map[string]Addressed{},
 	}
 }
-
-// Path returns a topic's directory, relative to the data directory.
-func Path(name string) string { return Name + "/" + name }
-
-// PartitionPath returns a partition's directory, relative to the data directory.
-func PartitionPath(k base.Key) string { return Path(k.Topic) + "/" + partitionName(k.Partition) }
-
-func partitionName(index int32) string { return fmt.Sprintf("p%05d", index) }
 
 // NewIncarnation generates a random incarnation ID.
 func NewIncarnation(e *env.Env) base.Incarnation {

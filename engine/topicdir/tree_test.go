@@ -87,7 +87,7 @@ func (f *fixture) add(paths ...string) {
 
 // owned returns the argument to add that gives a directory to an incarnation.
 func owned(name string, id base.Incarnation) string {
-	return name + "/" + incarnationFile + "=" + string(id)
+	return name + "/" + IncarnationFile + "=" + string(id)
 }
 
 // has reports whether a path exists below topics/.

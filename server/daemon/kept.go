@@ -6,6 +6,7 @@ import (
 
 	"narad/cluster"
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/server/offline/salvage"
 )
 
@@ -22,6 +23,7 @@ const (
 type keptData struct {
 	env     *env.Env
 	dataDir string
+	store   metastore.Store
 
 	mu      sync.Mutex
 	expires env.Instant
@@ -51,7 +53,7 @@ func (k *keptData) search() (found []cluster.QuarantinedCopy) {
 		return nil
 	}
 	defer root.Close()
-	items, _ := salvage.Kept(root)
+	items, _ := salvage.Kept(root, func(string) *metastore.State { return k.store.State() })
 	for _, item := range items[:min(len(items), maxKept)] {
 		found = append(found, cluster.QuarantinedCopy{
 			Kind: string(item.Kind), Topic: item.Topic, Partition: item.Partition,

@@ -143,7 +143,9 @@ func (n *daemon) nodeOptions() node.Options {
 	o.Store = n.meta
 	o.Forked = n.meta.Forked
 	o.Replacements = n.meta
-	kept := &keptData{env: cmp.Or(n.host.Env, env.OS()), dataDir: n.config.Storage.DataDir}
+	kept := &keptData{
+		env: cmp.Or(n.host.Env, env.OS()), dataDir: n.config.Storage.DataDir, store: n.meta,
+	}
 	o.Kept = kept.list
 	o.Check = n.watchdog.filesErr
 	o.Degraded = n.degraded

@@ -11,8 +11,8 @@ import (
 
 	"narad/engine/dispatch"
 	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
-	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/sim/model"
 )
@@ -63,7 +63,7 @@ func (n *Node) checkRecognized(file string) {
 	d := n.Machine.Disk()
 	entry, _, err := d.Lookup(d.Root(), file)
 	entry.Name = path.Base(file)
-	if err == nil && !entry.Dir && !metastore.IsTopicDir([]vfs.Info{entry}) {
+	if err == nil && !entry.Dir && !topicdir.IsTopicDir([]vfs.Info{entry}) {
 		n.fail(model.Violate("INV-32", "the engine would not recognize its own file %s", model.File(file)))
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 
 	"narad/committer"
 	"narad/engine/event"
@@ -14,6 +13,7 @@ import (
 	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/statefile"
+	"narad/segment"
 )
 
 // Resume restarts the background work that the previous process left unfinished. It is for a
@@ -55,7 +55,7 @@ func checkLogEnd(dir vfs.Dir, path string, hw, end base.Offset) error {
 func newestSegment(dir vfs.Dir) (name string, size int64) {
 	entries, _ := dir.List()
 	for _, f := range entries {
-		if strings.HasSuffix(f.Name, ".log") {
+		if _, ok := segment.ParseFileName(f.Name); ok {
 			name, size = f.Name, f.Size
 		}
 	}

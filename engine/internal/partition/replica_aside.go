@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 
 	"narad/committer"
 	"narad/engine/event"
@@ -123,7 +122,8 @@ func (r *replica) replaceExpired(oldest int64) error { return r.startOver(oldest
 // only acks, which show that it had records, and tell an operator which ones are missing.
 func fateOf(files []vfs.Info, listErr error) topicdir.Kind {
 	showsUse := func(f vfs.Info) bool {
-		hasRecords := strings.HasSuffix(f.Name, ".log") && f.Size > 0
+		_, isSegment := segment.ParseFileName(f.Name)
+		hasRecords := isSegment && f.Size > 0
 		return hasRecords || f.Name == committer.AheadFile || f.Dir
 	}
 	if listErr != nil || slices.ContainsFunc(files, showsUse) {

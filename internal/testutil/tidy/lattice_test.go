@@ -36,10 +36,10 @@ server/internal/admit < server/broker/schema # documents and messages are plain 
 NONE < internal/secretbox, server/broker/auth/sigv4 # cryptography knows no users or remotes
 internal/metastore, server/internal/admit, internal/secretbox, server/broker/auth/sigv4 < server/broker/auth # users and grants are independent of HTTP
 internal/metastore < internal/metastore/metastoretest # a conformance suite depends on no implementation
-internal/metastore, internal/statefile < cluster/metaraft # uses real goroutines, sockets and clocks, so only binaries link it
 wal, segment, internal/statefile, internal/fifo < engine/dispatch # it is unaware of topics, so a destination can be remote
 wal, segment, engine/ledger, committer, internal/metastore, engine/waitqueue < engine/event # the engine's parts report without importing it
 engine/event, engine/age, internal/statefile < engine/topicdir # directories follow the metastore, not requests
+engine/topicdir < cluster/metaraft # uses real goroutines, sockets and clocks, so only binaries link it
 engine/dispatch, internal/metastore < engine/routing # the engine and the cluster meet through its interfaces
 engine/event, engine/age, engine/dispatch < engine/private # the engine shares these types with the cluster, not with applications
 env < engine/internal/task # it runs any work

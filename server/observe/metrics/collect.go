@@ -148,11 +148,11 @@ func (c *topicCollector) Collect(to chan<- prometheus.Metric) {
 		t.collect(to)
 	}
 
-	c.m.vitals.stuck.collect(to, &c.m.topics)
+	c.m.polled.stuck.collect(to, &c.m.topics)
 
-	heads := c.m.vitals.headsNow()
+	heads := c.m.polled.heads.get()
 	nowMs := time.Now().UnixMilli()
-	for _, view := range c.m.vitals.current() {
+	for _, view := range c.m.polled.views.get() {
 		// The topic may have been deleted since it was described.
 		if c.m.topics.topic(view.Topic.Name) != nil {
 			collectView(to, &view, heads, nowMs)
@@ -367,14 +367,15 @@ func (c *vitalsCollector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *vitalsCollector) Collect(to chan<- prometheus.Metric) {
-	v := &c.m.vitals
-	gauge(to, descWALFailed, boolValue(v.walFailed.Load()))
-	gauge(to, descProduce, boolValue(v.diskFull.Load()))
+	v := &c.m.polled
+	ingress := v.ingress.get()
+	gauge(to, descWALFailed, boolValue(ingress.failure != ""))
+	gauge(to, descProduce, boolValue(ingress.diskFull))
 	gauge(to, descStalled, boolValue(c.m.diskStalled()))
 	c.collectCertificates(to)
 	c.collectScrub(to)
-	gauge(to, descBacklog, float64(v.backlog.Load()))
-	gauge(to, descSpillLogs, float64(len(v.spillLogs())))
+	gauge(to, descBacklog, float64(ingress.backlog))
+	gauge(to, descSpillLogs, float64(len(v.spills.get())))
 
 	cache, disk := c.m.unpersisted()
 	gauge(to, descWaiting, cache.Seconds(), "cache")
@@ -388,9 +389,9 @@ func (c *vitalsCollector) Collect(to chan<- prometheus.Metric) {
 }
 
 // collectPartitions exports the numbers of topics and partitions.
-func (v *vitals) collectPartitions(to chan<- prometheus.Metric) {
+func (v *polled) collectPartitions(to chan<- prometheus.Metric) {
 	var open, partitions, refused int
-	views := v.current()
+	views := v.views.get()
 	for _, t := range views {
 		partitions += len(t.Partitions)
 		for i := range t.Partitions {
@@ -409,19 +410,14 @@ func (v *vitals) collectPartitions(to chan<- prometheus.Metric) {
 }
 
 // collectDisk exports the sizes of the file system and the data directory, once they are known.
-func (v *vitals) collectDisk(to chan<- prometheus.Metric) {
-	v.space.Lock()
-	if v.space.known {
-		gauge(to, descAvailable, float64(v.space.available))
-		gauge(to, descCapacity, float64(v.space.total))
+func (v *polled) collectDisk(to chan<- prometheus.Metric) {
+	if space := v.space.get(); space.known {
+		gauge(to, descAvailable, float64(space.available))
+		gauge(to, descCapacity, float64(space.total))
 	}
-	v.space.Unlock()
-
-	v.tree.Lock()
-	defer v.tree.Unlock()
-	if v.tree.known {
-		gauge(to, descDataDir, float64(v.tree.bytes))
-		gauge(to, descOrphans, float64(v.tree.orphans))
+	if usage := v.dataDir.get(); usage.known {
+		gauge(to, descDataDir, float64(usage.bytes))
+		gauge(to, descOrphans, float64(usage.orphans))
 	}
 }
 
@@ -442,7 +438,7 @@ func (m *Metrics) unpersisted() (cache, disk time.Duration) {
 			disk = max(disk, forDisk)
 		}
 	}
-	for _, t := range m.vitals.current() { // a ledger keeps its own time
+	for _, t := range m.polled.views.get() { // a ledger keeps its own time
 		for i := range t.Partitions {
 			cache = max(cache, t.Partitions[i].UnwrittenFor)
 			disk = max(disk, t.Partitions[i].UnsyncedFor)

@@ -290,7 +290,7 @@ func BenchmarkIdle(b *testing.B) {
 	b.Run("describe", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			o.reconcile(e)
+			o.pollTopics(e)
 		}
 	})
 	b.Run("sample", func(b *testing.B) {

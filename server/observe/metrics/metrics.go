@@ -56,7 +56,7 @@ type Config struct {
 // SetDefaults replaces zero values with their defaults.
 func (c *Config) SetDefaults() {
 	if c.DiskSpace == nil {
-		c.DiskSpace = diskSpace
+		c.DiskSpace = askSpace
 	}
 	if c.CommitInterval == 0 {
 		c.CommitInterval = time.Second
@@ -85,7 +85,7 @@ type Metrics struct {
 	remotes  *remoteCollector
 
 	engine   atomic.Pointer[engine.Internals] // nil until Watch
-	vitals   vitals
+	polled   polled
 	wal      walTotals
 	stopping chan struct{}
 	stop     sync.Once
@@ -100,7 +100,6 @@ func New(c Config) *Metrics {
 	m.peers = newPeerMetrics()
 	m.topics.byName = map[string]*topicSeries{}
 	m.requests.byKey = map[requestKey]*requestSeries{}
-	m.vitals.m = m
 	m.children = newChildCollector()
 	m.remotes = newRemoteCollector(m.children)
 
@@ -131,7 +130,7 @@ func (m *Metrics) Counters() engine.Counters { return counters{m} }
 func (m *Metrics) Watch(e *engine.Internals) {
 	m.engine.Store(e)
 	m.node.boot.Set(time.Since(m.config.Started).Seconds())
-	m.reconcile(e)
+	m.pollTopics(e)
 }
 
 // Start polls in the background until Close. Call it after Watch.

@@ -6,14 +6,39 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/dispatch"
+	"narad/engine/private"
 )
 
 // Polling intervals and timeouts.
 const (
 	pollEvery   = 5 * time.Second
 	sourceLimit = 2 * time.Second
-	walkEvery   = 30 * time.Second // for the data directory and the files of closed partitions
 )
+
+// polled holds what the loops have read last. Each field has one source, in a file poll_*.go.
+type polled struct {
+	ingress latest[ingressState]
+	views   latest[[]private.TopicView] // sorted by name
+	spills  latest[[]dispatch.SpillLog]
+	heads   latest[map[engine.Key]head]
+	space   latest[diskSpace]
+	dataDir latest[dataDirUsage]
+	stuck   stuckWatch
+}
+
+// latest is a value that a source replaces as a whole, so that a scrape never waits for a poll. It
+// is zero until it is set. Nobody may modify a value once it is set.
+type latest[T any] struct{ value atomic.Pointer[T] }
+
+func (l *latest[T]) set(v T) { l.value.Store(&v) }
+
+func (l *latest[T]) get() (v T) {
+	if p := l.value.Load(); p != nil {
+		v = *p
+	}
+	return v
+}
 
 // loop reads its sources in each round.
 type loop struct {
@@ -34,7 +59,6 @@ type source struct {
 // newLoops returns the two loops that the package comment describes. They are separate so that a
 // slow disk does not delay the vitals.
 func (m *Metrics) newLoops(e *engine.Internals) []*loop {
-	v := &m.vitals
 	infallible := func(read func()) func(context.Context) error {
 		return func(context.Context) error {
 			read()
@@ -42,19 +66,19 @@ func (m *Metrics) newLoops(e *engine.Internals) []*loop {
 		}
 	}
 	vitals := []*source{
-		{name: "ingress", read: infallible(func() { v.readIngress(e) })},
-		{name: "topics", read: infallible(func() { m.reconcile(e) })},
-		{name: "disk", read: func(context.Context) error { return v.readSpace() }},
+		{name: "ingress", read: infallible(func() { m.pollIngress(e) })},
+		{name: "topics", read: infallible(func() { m.pollTopics(e) })},
+		{name: "disk", read: m.pollSpace},
 	}
 	inventory := []*source{
-		{name: "ages", read: func(ctx context.Context) error { return v.readHeads(ctx, e) }},
+		{name: "ages", read: func(ctx context.Context) error { return m.pollHeads(ctx, e) }},
 		{
 			name: "closed_partitions",
-			read: func(ctx context.Context) error { return v.loadClosed(ctx, e) },
+			read: func(ctx context.Context) error { return loadClosed(ctx, e, m.Topics()) },
 		},
-		{name: "stuck", read: infallible(func() { v.stuck.read(e, v.current()) })},
+		{name: "stuck", read: infallible(func() { m.polled.stuck.read(e, m.Topics()) })},
 		{name: "children", read: infallible(m.children.poll)},
-		{name: "data_dir", read: func(context.Context) error { return v.walk() }},
+		{name: "data_dir", read: func(context.Context) error { return m.pollDataDir(e) }},
 	}
 	return []*loop{
 		{name: "vitals", every: pollEvery, limit: sourceLimit, m: m, sources: vitals},

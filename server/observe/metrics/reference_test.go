@@ -91,7 +91,7 @@ var descriptor = regexp.MustCompile(`fqName: "(narad_\w+)", help: ("(?:[^"\\]|\\
 func allFamilies(t *testing.T) map[string]family {
 	r, all := workload(t), map[string]family{}
 	topic := r.m.Topics()[0].Topic.Name // nothing in the workload stays stuck for long enough
-	r.m.vitals.stuck.found.Store(&[]cluster.StuckMessage{{Topic: topic}, {Topic: topic, Stalls: true}})
+	r.m.polled.stuck.found.Store(&[]cluster.StuckMessage{{Topic: topic}, {Topic: topic, Stalls: true}})
 	r.m.WatchVerdicts(func() map[string]health.Verdict { return map[string]health.Verdict{topic: {{}}} })
 	for name, f := range gather(t, r) {
 		var labels []string

@@ -33,30 +33,23 @@ type State struct {
 
 // State returns the latest polled values without doing any I/O.
 func (m *Metrics) State() *State {
-	v := &m.vitals
+	v := &m.polled
+	ingress, space := v.ingress.get(), v.space.get()
 	s := &State{
-		Topics:      v.current(),
-		Spills:      v.spillLogs(),
-		Scrub:       m.Scrub(),
-		Backlog:     v.backlog.Load(),
-		DiskFull:    v.diskFull.Load(),
-		DiskStalled: m.diskStalled(),
-		heads:       v.headsNow(),
-		nowMs:       time.Now().UnixMilli(),
+		Topics:        v.views.get(),
+		Spills:        v.spills.get(),
+		Scrub:         m.Scrub(),
+		Backlog:       ingress.backlog,
+		WALFailure:    ingress.failure,
+		DiskFull:      ingress.diskFull,
+		DiskAvailable: space.available,
+		DiskTotal:     space.total,
+		DataBytes:     v.dataDir.get().bytes,
+		DiskStalled:   m.diskStalled(),
+		heads:         v.heads.get(),
+		nowMs:         time.Now().UnixMilli(),
 	}
 	_, s.UnsyncedFor = m.unpersisted()
-	if cause := v.walCause.Load(); cause != nil && v.walFailed.Load() {
-		s.WALFailure = *cause
-	}
-
-	v.space.Lock()
-	s.DiskAvailable = v.space.available
-	s.DiskTotal = v.space.total
-	v.space.Unlock()
-
-	v.tree.Lock()
-	s.DataBytes = v.tree.bytes
-	v.tree.Unlock()
 	return s
 }
 
@@ -67,13 +60,13 @@ func (s *State) AgeSeconds(topic string, p *private.PartitionView) float64 {
 }
 
 // Topics returns State().Topics without the cost of the other fields.
-func (m *Metrics) Topics() []private.TopicView { return m.vitals.current() }
+func (m *Metrics) Topics() []private.TopicView { return m.polled.views.get() }
 
 // RefreshTopics describes the topics now rather than at the next poll. It does nothing before
 // Watch.
 func (m *Metrics) RefreshTopics() {
 	if e := m.engine.Load(); e != nil {
-		m.reconcile(e)
+		m.pollTopics(e)
 	}
 }
 
@@ -124,13 +117,13 @@ type walTotals struct{ accepted, syncs, syncNanos atomic.Uint64 }
 // Traffic returns the current totals. It also refreshes the WAL's state, which never blocks.
 func (m *Metrics) Traffic() Traffic {
 	if e := m.engine.Load(); e != nil {
-		m.vitals.readIngress(e)
+		m.pollIngress(e)
 	}
 	all := Traffic{
 		Accepted: m.wal.accepted.Load(),
 		Syncs:    m.wal.syncs.Load(),
 		SyncTime: time.Duration(m.wal.syncNanos.Load()),
-		Backlog:  m.vitals.backlog.Load(),
+		Backlog:  m.polled.ingress.get().backlog,
 	}
 	series := m.topics.all()
 	all.Topics = slices.Grow(all.Topics, len(series))

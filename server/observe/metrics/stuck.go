@@ -125,7 +125,7 @@ func isYoung(s cluster.StuckMessage) bool {
 
 // StuckIn is like [Metrics.Stuck] for one topic, without a limit or an order.
 func (m *Metrics) StuckIn(topic string) (stuck []cluster.StuckMessage) {
-	for _, s := range m.vitals.stuck.all() {
+	for _, s := range m.polled.stuck.all() {
 		if s.Topic == topic && !isYoung(s) {
 			stuck = append(stuck, s)
 		}
@@ -136,7 +136,7 @@ func (m *Metrics) StuckIn(topic string) (stuck []cluster.StuckMessage) {
 // Stuck returns the messages for the node's status, as of the latest poll: those that stall a
 // partition, and then the oldest.
 func (m *Metrics) Stuck() []cluster.StuckMessage {
-	stuck := slices.DeleteFunc(slices.Clone(m.vitals.stuck.all()), isYoung)
+	stuck := slices.DeleteFunc(slices.Clone(m.polled.stuck.all()), isYoung)
 	slices.SortStableFunc(stuck, func(a, b cluster.StuckMessage) int {
 		return cmp.Or(cmp.Compare(boolValue(b.Stalls), boolValue(a.Stalls)), cmp.Compare(b.Seconds, a.Seconds))
 	})

@@ -34,7 +34,7 @@ func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind, n.Summary = KindListDir, "lists of this node's partitions"
 	for _, e := range entries {
 		c := x.child(n, e)
-		if e.Dir || !validID(e.Name) {
+		if e.Dir || !topicdir.IsIncarnation(e.Name) {
 			x.orphan(d, c)
 			continue
 		}

@@ -108,7 +108,7 @@ func TestFindings(t *testing.T) {
 		{"partition without directory", crash.without("topics/orders/p00001/"), "partition-missing", "topics/orders", -1, SeverityDamage},
 		{"partition too many", crash.with("topics/orders/p00002/", nil), "partition-extra", "topics/orders/p00002", -1, SeverityWarning},
 		{"directory of no topic", crash.with("topics/lost/", nil).with("topics/lost/incarnation", []byte(fixtureID)), "topic-unknown", "topics/lost", -1, SeverityWarning},
-		{"stale directory", crash.with("topics/orders.stale-00aa/", nil), "stale", "topics/orders.stale-00aa", -1, SeverityNote},
+		{"stale directory", crash.with("topics/orders.stale-0123456789abcdef/", nil), "stale", "topics/orders.stale-0123456789abcdef", -1, SeverityNote},
 		{"torn journal", cut(unconfirmed(crash), jourFile, len(crash.bytes(jourFile))-1), "journal-torn-tail", jourFile, -2, SeverityNote},
 		{"torn journal after a clean shutdown", cut(unconfirmed(clean), jourFile, len(clean.bytes(jourFile))-1), "journal-tail-after-clean-stop", jourFile, -2, SeverityDamage},
 		{"confirmed change cut short", cut(crash, jourFile, len(crash.bytes(jourFile))-1), "metastore", jourFile, -2, SeverityDamage},

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
@@ -161,7 +162,7 @@ func (x *inspector) dataDir() vfs.Dir {
 
 // isDataDir reports whether d has topics, a WAL and either kind of metastore.
 func isDataDir(d vfs.Dir) bool {
-	for _, name := range []string{topicsName, statefile.IngressDir} {
+	for _, name := range []string{topicdir.Name, statefile.IngressDir} {
 		if info, err := d.Stat(name); err != nil || !info.Dir {
 			return false
 		}
@@ -241,7 +242,7 @@ func kindOfDir(name string, entries []vfs.Info) Kind {
 		has[e.Name] = true
 		_, isWAL := wal.ParseSegmentName(e.Name)
 		_, isLog := segment.ParseFileName(e.Name)
-		_, isPartition := parsePartitionName(e.Name)
+		_, isPartition := topicdir.ParsePartition(e.Name)
 		switch {
 		case !e.Dir:
 			hasFile = true
@@ -253,9 +254,9 @@ func kindOfDir(name string, entries []vfs.Info) Kind {
 	}
 
 	// A damaged data directory may lack one of its parts.
-	topicsAndMore := has[topicsName] && (has[statefile.IngressDir] || has[metastoreName] || has[raftName])
+	topicsAndMore := has[topicdir.Name] && (has[statefile.IngressDir] || has[metastoreName] || has[raftName])
 	allButTopics := has[statefile.IngressDir] && has[metastoreName]
-	_, isPartition := parsePartitionName(name)
+	_, isPartition := topicdir.ParsePartition(name)
 	switch {
 	case topicsAndMore || allButTopics:
 		return KindDataDir
@@ -263,11 +264,11 @@ func kindOfDir(name string, entries []vfs.Info) Kind {
 		return KindMetastoreDir
 	case hasWAL || has[checkpointName]:
 		return KindIngressDir
-	case has[incarnationName] || hasPartition:
+	case has[topicdir.IncarnationFile] || hasPartition:
 		return KindTopicDir
 	case hasLog || has[aheadName] || has[offsetName] || isPartition:
 		return KindPartitionDir
-	case name == topicsName && !hasFile:
+	case name == topicdir.Name && !hasFile:
 		return KindTopicsDir
 	}
 	return KindUnknown

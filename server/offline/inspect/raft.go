@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
@@ -134,7 +135,7 @@ func (x *inspector) raftFile(d vfs.Dir, n *Node) bool {
 // required returns the directories that a data directory must have.
 func required(entries []vfs.Info) []string {
 	if slices.ContainsFunc(entries, func(e vfs.Info) bool { return e.Dir && e.Name == raftName }) {
-		return []string{topicsName, statefile.IngressDir}
+		return []string{topicdir.Name, statefile.IngressDir}
 	}
-	return []string{topicsName, statefile.IngressDir, metastoreName}
+	return []string{topicdir.Name, statefile.IngressDir, metastoreName}
 }

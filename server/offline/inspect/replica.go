@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/record"
 )
@@ -44,7 +45,7 @@ func (x *inspector) inGroups(file string) bool {
 // false, without the metastore.
 func (x *inspector) inReplica(file string) bool {
 	at := x.inDataDir(file)
-	return len(at) >= 3 && at[0] == topicsName && x.replicated(at[1])
+	return len(at) >= 3 && at[0] == topicdir.Name && x.replicated(at[1])
 }
 
 func (x *inspector) replicated(topic string) bool {

@@ -22,7 +22,7 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	for _, e := range entries {
 		c := x.child(n, e)
 		switch {
-		case e.Dir && e.Name == topicsName:
+		case e.Dir && e.Name == topicdir.Name:
 			x.descend(d, c, x.topicsDirectory)
 		case e.Dir && e.Name == statefile.IngressDir:
 			x.descend(d, c, x.ingressParent)
@@ -145,27 +145,28 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	for _, e := range entries {
 		c := x.child(n, e)
 		_, exists := x.topics[e.Name]
-		staleName, _, stale := strings.Cut(e.Name, staleMark)
-		keptName, _, kept := strings.Cut(e.Name, keptMark)
+		named := topicdir.ParseDir(e.Name,
+			exists || !x.topicsKnown && topicdir.HasTopicsName(d, e.Name, e.Name))
 		switch {
 		case !e.Dir:
 			x.orphan(d, c)
 		case exists:
 			served++
 			x.descend(d, c, x.topicDirectory)
-		case kept:
+		case named.Mark == topicdir.QuarantineMark:
 			c.Kind = KindKeptDir
 			c.Size = x.sizeBelow(d, e.Name)
 			c.Summary = fmt.Sprintf(
-				"quarantined: a directory of %s that is not in the metastore; not read", keptName)
+				"quarantined: a directory of %s that is not in the metastore; not read",
+				named.Topic)
 			x.warn(c, -1, "kept",
 				"this directory matched no topic in the metastore, and may hold messages",
 				"It is not served, and uses "+bytesText(c.Size)+". Restore the newer metastore "+
 					`to have the next start reinstate it, or run "narad salvage" on it.`)
-		case stale:
+		case named.Mark == topicdir.StaleMark:
 			c.Kind = KindStaleDir
 			c.Size = x.sizeBelow(d, e.Name)
-			c.Summary = fmt.Sprintf("stale: a deleted incarnation of %s; not read", staleName)
+			c.Summary = fmt.Sprintf("stale: a deleted incarnation of %s; not read", named.Topic)
 			x.note(c, -1, "stale",
 				"the directory of a deleted incarnation",
 				"None: it is never served. It uses "+bytesText(c.Size)+".")
@@ -208,7 +209,7 @@ func (x *inspector) foreign(d vfs.Dir, n *Node) bool {
 	}
 	defer sub.Close()
 	entries, err := sub.List()
-	return err == nil && len(entries) > 0 && !metastore.IsTopicDir(entries)
+	return err == nil && len(entries) > 0 && !topicdir.IsTopicDir(entries)
 }
 
 // topicDirectory inspects one topic.
@@ -223,14 +224,14 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 
 	// The incarnation comes first, because each partition's state is checked against it.
 	for _, e := range entries {
-		if e.Name == incarnationName && !e.Dir {
+		if e.Name == topicdir.IncarnationFile && !e.Dir {
 			c := x.child(n, e)
 			x.incarnationFile(d, c, want)
 			n.ID = c.ID
 		}
 	}
 	vacated := x.topicsKnown && t == nil && len(entries) == 0 // a deleted topic's mount point
-	if n.ID == "" && !has(entries, incarnationName) && !vacated {
+	if n.ID == "" && !has(entries, topicdir.IncarnationFile) && !vacated {
 		x.damage(n, -1, 0, "incarnation-missing",
 			"the file incarnation is missing",
 			"The server refuses the topic, because it cannot tell which incarnation the messages "+
@@ -240,12 +241,12 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 
 	found := int32(0)
 	for _, e := range entries {
-		index, isPartition := parsePartitionName(e.Name)
+		index, isPartition := topicdir.ParsePartition(e.Name)
 		moved, isCopy := topicdir.ParseCopy(e.Name)
 		switch {
 		case isCopy && e.Dir:
 			x.copyDirectory(d, x.child(n, e), moved)
-		case e.Name == incarnationName && !e.Dir: // inspected above
+		case e.Name == topicdir.IncarnationFile && !e.Dir: // inspected above
 		case isPartition && e.Dir:
 			c := x.child(n, e)
 			o := owner{known: n.ID != "", incarnation: n.ID, partition: index}
@@ -288,7 +289,7 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		n.Summary = "replicated " + n.Summary
 	}
 	for _, i := range x.expected(*t) {
-		if name := fmt.Sprintf("p%05d", i); !has(entries, name) {
+		if name := topicdir.PartitionName(i); !has(entries, name) {
 			effect := "All its messages are gone, and new messages for it cannot be dispatched."
 			advice := restoreOr(CreatePartitions)
 			if t.Replicated() {
@@ -324,10 +325,10 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 			return
 		}
 		id := string(b[:got])
-		if !validID(id) {
+		if !topicdir.IsIncarnation(id) {
 			n.Summary = "invalid incarnation"
 			at := int64(0)
-			if len(id) > incarnationBytes && validID(id[:incarnationBytes]) {
+			if len(id) > incarnationBytes && topicdir.IsIncarnation(id[:incarnationBytes]) {
 				at = incarnationBytes
 			}
 			x.damage(n, at, 0, "incarnation",

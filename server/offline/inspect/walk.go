@@ -6,7 +6,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -25,41 +24,17 @@ import (
 
 // Names in a data directory.
 const (
-	topicsName      = "topics"
-	produceName     = "produce"
-	reroutesName    = "detours"
-	parkedName      = "parked"
-	metastoreName   = "metastore"
-	lockName        = "lock"
-	cleanName       = "clean"
-	checkpointName  = "checkpoint"
-	incarnationName = "incarnation"
-	aheadName       = committer.AheadFile
-	offsetName      = committer.OffsetFile
-	tmpSuffix       = ".tmp"
-	staleMark       = ".stale-"
-	keptMark        = ".kept-"
+	produceName    = "produce"
+	reroutesName   = "detours"
+	parkedName     = "parked"
+	metastoreName  = "metastore"
+	lockName       = "lock"
+	cleanName      = "clean"
+	checkpointName = "checkpoint"
+	aheadName      = committer.AheadFile
+	offsetName     = committer.OffsetFile
+	tmpSuffix      = ".tmp"
 )
-
-// parsePartitionName returns the number of the partition whose directory has this name.
-func parsePartitionName(name string) (index int32, ok bool) {
-	digits, ok := strings.CutPrefix(name, "p")
-	if !ok || len(digits) != 5 {
-		return 0, false
-	}
-	n, ok := parseDigits(digits)
-	return int32(n), ok
-}
-
-func parseDigits(s string) (int64, bool) {
-	for i := range len(s) {
-		if s[i] < '0' || s[i] > '9' {
-			return 0, false
-		}
-	}
-	n, err := strconv.ParseInt(s, 10, 64)
-	return n, err == nil
-}
 
 // kindOfFile derives the kind of a file from its name.
 func kindOfFile(name string) Kind {
@@ -105,7 +80,7 @@ func kindOfFile(name string) Kind {
 		return KindOffset
 	case topicdir.CursorsName:
 		return KindCursors
-	case incarnationName:
+	case topicdir.IncarnationFile:
 		return KindIncarnation
 	case metastore.SnapshotFile:
 		return KindSnapshot
@@ -320,7 +295,7 @@ type owner struct {
 // ownerAbove determines the partition of the path from the directories above it.
 func (x *inspector) ownerAbove() owner {
 	for _, at := range []string{x.path, filepath.Dir(x.path)} {
-		index, ok := parsePartitionName(filepath.Base(at))
+		index, ok := topicdir.ParsePartition(filepath.Base(at))
 		if !ok {
 			continue
 		}
@@ -329,16 +304,11 @@ func (x *inspector) ownerAbove() owner {
 			return owner{}
 		}
 		defer topic.Close()
-		id, err := vfs.ReadFile(topic, incarnationName, 64)
-		if err != nil || !validID(string(id)) {
+		id, err := vfs.ReadFile(topic, topicdir.IncarnationFile, 64)
+		if err != nil || !topicdir.IsIncarnation(string(id)) {
 			return owner{}
 		}
 		return owner{known: true, incarnation: base.Incarnation(id), partition: index}
 	}
 	return owner{}
-}
-
-// validID reports whether s is an incarnation: 16 lower-case hexadecimal digits.
-func validID(s string) bool {
-	return len(s) == incarnationBytes && strings.Trim(s, "0123456789abcdef") == ""
 }

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"path"
 	"slices"
-	"strings"
 
 	"narad/env/vfs"
 	"narad/internal/base"
@@ -76,7 +75,8 @@ func (f files) acceptLog(dir string, id base.Incarnation, partition int32) error
 		return err
 	}
 	for _, e := range entries {
-		if e.Name == segment.BoundsFile || strings.HasSuffix(e.Name, ".idx") {
+		_, isIndex := segment.ParseIndexName(e.Name)
+		if isIndex || e.Name == segment.ActiveIndexFile || e.Name == segment.BoundsFile {
 			if err := f.remove(path.Join(dir, e.Name)); err != nil {
 				return err
 			}

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 
 	"narad/committer"
@@ -142,8 +141,8 @@ func (p planner) topicStep(f inspect.Finding) Step {
 
 // partitionStep repairs the log or the ledger of the partition in dir.
 func (p planner) partitionStep(repair inspect.Repair, topic metastore.Topic, dir string) Step {
-	index, _ := strconv.Atoi(strings.TrimPrefix(path.Base(dir), "p"))
-	identity := topicdir.Identity(topic.ID, int32(index))
+	index, _ := topicdir.ParsePartition(path.Base(dir))
+	identity := topicdir.Identity(topic.ID, index)
 	if _, foreign := p.checkBounds(dir, identity); foreign && !p.hasAcksOf(dir, identity) {
 		return Step{} // the whole directory may be in the wrong place
 	}
@@ -152,7 +151,7 @@ func (p planner) partitionStep(repair inspect.Repair, topic metastore.Topic, dir
 		return Step{
 			Path:    dir,
 			GivesUp: "the messages that this partition's files lack. It serves the rest.",
-			Apply:   func() error { return p.acceptLog(dir, topic.ID, int32(index)) },
+			Apply:   func() error { return p.acceptLog(dir, topic.ID, index) },
 		}
 	case inspect.QuarantineLedger:
 		return Step{
@@ -201,8 +200,8 @@ func (p planner) missingPartitionsStep(topic metastore.Topic) Step {
 	}
 	for _, sibling := range n.Children {
 		c, isCopy := topicdir.ParseCopy(sibling.Name)
-		name, _, _ := strings.Cut(sibling.Name, ".")
-		if isCopy && c.Kind != topicdir.Quarantined && slices.Contains(n.Missing, name) {
+		isMissing := slices.Contains(n.Missing, topicdir.PartitionName(c.Partition))
+		if isCopy && c.Kind != topicdir.Quarantined && isMissing {
 			return Step{} // the next start completes the move
 		}
 	}
@@ -216,7 +215,8 @@ func (p planner) missingPartitionsStep(topic metastore.Topic) Step {
 // isMoved reports whether a topic's directory has another name, which the next start corrects.
 func (p planner) isMoved(topic metastore.Topic) bool {
 	return slices.ContainsFunc(p.node(topicdir.Name).Children, func(sibling *inspect.Node) bool {
-		return strings.HasSuffix(sibling.Name, "-"+string(topic.ID))
+		_, isTopic := p.report.Topics[sibling.Name]
+		return topicdir.ParseDir(sibling.Name, isTopic).ID == topic.ID
 	})
 }
 
@@ -234,7 +234,7 @@ func (p planner) incarnationStep(topic metastore.Topic) Step {
 	return Step{
 		Path:    dir,
 		GivesUp: "nothing. The file gets the ID " + string(topic.ID) + " from the metastore.",
-		Apply:   func() error { return p.write(path.Join(dir, metastore.IncarnationFile), []byte(topic.ID)) },
+		Apply:   func() error { return p.write(path.Join(dir, topicdir.IncarnationFile), []byte(topic.ID)) },
 	}
 }
 

@@ -79,7 +79,7 @@ func (s *search) see(id recordID) {
 // searchServed finds the records that the served copy has, and those that it has had and removed.
 // It must be the first copy that s sees.
 func (r *Reader) searchServed(s *search, topicDir string, at base.Key) {
-	bounds, _ := r.scanIDs(path.Join(topicDir, path.Base(topicdir.PartitionPath(at))), s.from, s.see)
+	bounds, _ := r.scanIDs(path.Join(topicDir, topicdir.PartitionName(at.Partition)), s.from, s.see)
 
 	// The records below bounds.Oldest are gone, so they cannot be compared. Without replicas,
 	// "narad repair" may have given them up undelivered, and they must be salvaged.

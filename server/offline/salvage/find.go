@@ -11,18 +11,18 @@ import (
 	"errors"
 	"io/fs"
 	"path"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"narad/cluster/group"
+	"narad/engine/dispatch"
 	"narad/engine/ledger"
 	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
+	"narad/segment"
 	"narad/wal"
 )
 
@@ -66,13 +66,9 @@ type Item struct {
 	spilled bool             // its records have the format of a spill log
 }
 
-var (
-	keptName      = regexp.MustCompile(`^(.+?)(?:\.next-[0-9a-f]{16})?\.kept-([0-9a-f]{16})$`)
-	staleName     = regexp.MustCompile(`\.stale-[0-9a-f]{16}$`)
-	spillName     = regexp.MustCompile(`^(.+)\.([0-9a-f]{16})\.p(\d{5})(?:\.dedup)?$`)
-	segmentName   = regexp.MustCompile(`^\d{20}\.log$`)
-	partitionPath = regexp.MustCompile(`([^/]+)/p(\d{5})(?:\.[^/]+)?$`)
-)
+// Metadata returns the metadata of the data directory that contains a path, which is relative to
+// the directory that is searched. It returns nil if there is none, or it cannot be read.
+type Metadata func(at string) *metastore.State
 
 // IsDataDir reports whether dir is a node's data directory, possibly an incomplete one.
 func IsDataDir(dir vfs.Dir) bool {
@@ -84,27 +80,36 @@ func IsDataDir(dir vfs.Dir) bool {
 
 // finder collects items. It goes on after an error, so that one bad directory hides no others.
 type finder struct {
-	root  vfs.Dir
-	items []Item
-	err   error
+	root     vfs.Dir
+	rootPath string // absolute, with slashes
+	metadata Metadata
+	items    []Item
+	err      error
 }
 
 // Kept lists what the node of a data directory has kept and does not serve. The node may be
 // running. After an error the list is incomplete.
-func Kept(root vfs.Dir) ([]Item, error) {
-	f := &finder{root: root}
+func Kept(root vfs.Dir, metadata Metadata) ([]Item, error) {
+	f := &finder{root: root, metadata: metadata}
 	for _, e := range f.list(topicdir.Name) {
+		if !e.Dir {
+			continue
+		}
 		at := topicdir.Path(e.Name)
-		if m := keptName.FindStringSubmatch(e.Name); m != nil && e.Dir {
-			f.add(KindTopic, at, m[1], -1)
-		} else if e.Dir && !staleName.MatchString(e.Name) {
-			f.keptInTopic(at)
+		switch d := f.topicAt(at); d.Mark {
+		case topicdir.QuarantineMark:
+			f.add(KindTopic, at, d.Topic, -1)
+		case topicdir.StaleMark:
+		default:
+			f.keptInTopic(at, d.Topic)
 		}
 	}
 	for _, e := range f.list(statefile.SpillDir) {
-		m := spillName.FindStringSubmatch(e.Name)
-		if m != nil && e.Dir && !f.hasDirectory(m[1], m[2]) {
-			f.add(KindSpill, path.Join(statefile.SpillDir, e.Name), m[1], partitionNumber(m[3]))
+		spill, ok := parseSpillName(e.Name)
+		if ok && e.Dir && f.incarnationAt(topicdir.Path(spill.Topic)) != spill.Incarnation {
+			// A node has a directory for every topic that it serves, so this log is held, unless
+			// its topic is just being removed.
+			f.add(KindSpill, path.Join(statefile.SpillDir, e.Name), spill.Topic, spill.Partition)
 		}
 	}
 	f.addBySuffix(KindWALBytes, statefile.IngressDir, ".lost")
@@ -120,20 +125,38 @@ func Kept(root vfs.Dir) ([]Item, error) {
 	return f.items, f.err
 }
 
-// hasDirectory reports whether an incarnation's directory is in place. A node has one for every
-// topic that it serves, so a spill log without one is held, unless the topic is just being removed.
-func (f *finder) hasDirectory(topic, id string) bool {
-	b, err := vfs.ReadFile(f.root, topicdir.Path(topic)+"/"+metastore.IncarnationFile, 1<<10)
+// topicAt parses the name of a topic's directory, which may lie above the root.
+func (f *finder) topicAt(at string) topicdir.Dir {
+	name := path.Base(path.Join(f.rootPath, at))
+	if d := topicdir.ParseDir(name, false); d.Mark == "" {
+		return d // nearly always, and without reading anything
+	}
+	if state := f.metadata(at); state != nil {
+		_, isTopic := state.Topic(name)
+		return topicdir.ParseDir(name, isTopic)
+	}
+	return topicdir.ParseDir(name, topicdir.HasTopicsName(f.root, at, name))
+}
+
+// incarnationAt returns the contents of the incarnation file in a topic's directory.
+func (f *finder) incarnationAt(dir string) base.Incarnation {
+	b, err := vfs.ReadFile(f.root, path.Join(dir, topicdir.IncarnationFile), 1<<10)
 	f.fail(err)
-	return string(b) == id
+	return base.Incarnation(b)
+}
+
+// parseSpillName leaves out the log of undecodable records, which has no messages to salvage.
+func parseSpillName(name string) (dispatch.Address, bool) {
+	at, ok := dispatch.ParseSpillName(name)
+	return at, ok && at.Topic != ""
 }
 
 // keptInTopic does not list the partitions' directories, because a node calls it for its status.
-func (f *finder) keptInTopic(dir string) {
+func (f *finder) keptInTopic(dir, topic string) {
 	for _, e := range f.list(dir) {
 		at := path.Join(dir, e.Name)
-		topic, partition := partitionAt(at)
-		if !e.Dir || partition < 0 {
+		partition, ok := topicdir.PartitionOf(e.Name)
+		if !e.Dir || !ok {
 			continue
 		}
 		if c, _ := topicdir.ParseCopy(e.Name); c.Kind == topicdir.Quarantined {
@@ -147,9 +170,9 @@ func (f *finder) keptInTopic(dir string) {
 // Logs lists the logs of messages in and below root, kept or not, except those of deleted topics.
 // rootPath is root's absolute path with slashes, from which it takes the names of topics. After an
 // error the list is incomplete.
-func Logs(root vfs.Dir, rootPath string) ([]Item, error) {
-	f := &finder{root: root}
-	f.findLogs(rootPath, ".")
+func Logs(root vfs.Dir, rootPath string, metadata Metadata) ([]Item, error) {
+	f := &finder{root: root, rootPath: rootPath, metadata: metadata}
+	f.findLogs(".")
 	slices.SortStableFunc(f.items, func(a, b Item) int { return a.recency() - b.recency() })
 	return f.items, f.err
 }
@@ -167,21 +190,25 @@ func (item Item) recency() int {
 
 // Logs is like the function [Logs] for a result of [Kept]. A quarantined topic's logs include the
 // WAL, because its messages there reach a spill log only once the node has run for a while.
-func (item Item) Logs(root vfs.Dir, rootPath string) ([]Item, error) {
+func (item Item) Logs(root vfs.Dir, rootPath string, metadata Metadata) ([]Item, error) {
 	switch item.Kind {
 	case KindWALBytes:
 		return []Item{lostBytes(rootPath, item.Path, item.Bytes)}, nil
 	case KindEntries:
 		return []Item{item}, nil
 	}
-	f := &finder{root: root}
+	f := &finder{root: root, rootPath: rootPath, metadata: metadata}
 	if item.Kind == KindTopic {
-		f.findLogs(rootPath, statefile.WALDir)
+		f.findLogs(statefile.WALDir)
+		id := f.incarnationAt(item.Path)
+		if !topicdir.IsIncarnation(string(id)) {
+			id = f.topicAt(item.Path).ID
+		}
 		for i := range f.items {
-			f.items[i].only = base.Incarnation(keptName.FindStringSubmatch(item.Path)[2])
+			f.items[i].only = id
 		}
 	}
-	f.findLogs(rootPath, item.Path)
+	f.findLogs(item.Path)
 	hasOwnItem := func(log Item) bool { return log.Kind == KindWALBytes }
 	return slices.DeleteFunc(f.items, hasOwnItem), f.err
 }
@@ -193,28 +220,29 @@ func lostBytes(rootPath, at string, size int64) Item {
 	return Item{Kind: KindWALBytes, Path: at, Partition: -1, Bytes: size, spilled: !inWAL}
 }
 
-func (f *finder) findLogs(rootPath, at string) {
-	full := path.Join(rootPath, at)
+func (f *finder) findLogs(at string) {
+	full := path.Join(f.rootPath, at)
 	item := Item{Path: at, Partition: -1}
 	isRaftLog := path.Base(full) == group.DirName || path.Base(full) == group.LostDirName
+	spill, isSpill := parseSpillName(path.Base(full))
 	for _, e := range f.list(at) {
 		_, isWAL := wal.ParseSegmentName(e.Name)
-		spill := spillName.FindStringSubmatch(path.Base(full))
+		_, isSegment := segment.ParseFileName(e.Name)
 		switch {
-		case e.Dir && !staleName.MatchString(e.Name):
-			f.findLogs(rootPath, path.Join(at, e.Name))
+		case e.Dir && f.topicAt(path.Join(at, e.Name)).Mark != topicdir.StaleMark:
+			f.findLogs(path.Join(at, e.Name))
 			continue
 		case group.IsKeptEntries(e.Name):
 			f.add(KindEntries, path.Join(at, e.Name), "", -1)
 			continue
 		case wal.IsLost(e.Name) && !e.Dir && !isRaftLog:
-			f.items = append(f.items, lostBytes(rootPath, path.Join(at, e.Name), e.Size))
+			f.items = append(f.items, lostBytes(f.rootPath, path.Join(at, e.Name), e.Size))
 			continue
-		case segmentName.MatchString(e.Name):
+		case isSegment:
 			item.Kind = KindPartition
-			item.Topic, item.Partition = partitionAt(full)
-		case isWAL && spill != nil:
-			item.Kind, item.Topic, item.Partition = KindSpill, spill[1], partitionNumber(spill[3])
+			item.Topic, item.Partition = f.partitionAt(at)
+		case isWAL && isSpill:
+			item.Kind, item.Topic, item.Partition = KindSpill, spill.Topic, spill.Partition
 			item.spilled = true
 		case isWAL && isRaftLog:
 			item.Kind = KindRaftLog
@@ -230,18 +258,14 @@ func (f *finder) findLogs(rootPath, at string) {
 	}
 }
 
-// partitionAt returns the partition whose directory or copy has this path, or "" and -1.
-func partitionAt(dir string) (topic string, partition int32) {
-	m := partitionPath.FindStringSubmatch(dir)
-	if m == nil {
+// partitionAt returns the partition whose directory or copy is at a path, or "" and -1.
+func (f *finder) partitionAt(at string) (topic string, partition int32) {
+	parent, name := path.Split(path.Join(f.rootPath, at))
+	partition, ok := topicdir.PartitionOf(name)
+	if !ok || parent == "/" {
 		return "", -1
 	}
-	return keptName.ReplaceAllString(m[1], "$1"), partitionNumber(m[2])
-}
-
-func partitionNumber(digits string) int32 {
-	n, _ := strconv.Atoi(digits) // the patterns admit only numbers that fit
-	return int32(n)
+	return f.topicAt(path.Join(at, "..")).Topic, partition
 }
 
 // add adds an item if it exists.

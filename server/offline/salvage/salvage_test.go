@@ -40,10 +40,12 @@ func (f files) open(t *testing.T, dir string) (root vfs.Dir, rootPath string) {
 	return root, filepath.ToSlash(filepath.Join(top, dir))
 }
 
+func noMetadata(string) *metastore.State { return nil }
+
 // readAll salvages every log in and below dir.
 func (f files) readAll(t *testing.T, dir, topic string) ([]string, Counts) {
 	root, rootPath := f.open(t, dir)
-	logs, err := Logs(root, rootPath)
+	logs, err := Logs(root, rootPath, noMetadata)
 	require.NoError(t, err)
 	return read(t, root, logs, topic)
 }
@@ -51,11 +53,11 @@ func (f files) readAll(t *testing.T, dir, topic string) ([]string, Counts) {
 // readKept salvages what the node does not serve.
 func (f files) readKept(t *testing.T) ([]string, Counts) {
 	root, rootPath := f.open(t, ".")
-	items, err := Kept(root)
+	items, err := Kept(root, noMetadata)
 	require.NoError(t, err)
 	var all []Item
 	for _, item := range items {
-		logs, err := item.Logs(root, rootPath)
+		logs, err := item.Logs(root, rootPath, noMetadata)
 		require.NoError(t, err)
 		all = append(all, logs...)
 	}
@@ -166,7 +168,7 @@ func TestKeptFindsEveryKind(t *testing.T) {
 	}
 
 	root, _ := f.open(t, ".")
-	items, err := Kept(root)
+	items, err := Kept(root, noMetadata)
 	require.NoError(t, err)
 	got := map[string]Kind{}
 	for _, item := range items {
@@ -206,4 +208,17 @@ func TestRecordThatARecoveryHasSkipped(t *testing.T) {
 		served + ".aside-0" + firstSegment: slices.Concat(logFrame(0, "a"), logFrame(1, "b")),
 	}.readKept(t)
 	require.Equal(t, []string{"b"}, got)
+}
+
+func TestMarkInTheNameOfATopic(t *testing.T) {
+	for _, topic := range []string{"a.kept-" + oldID, "a.stale-" + oldID, "a.next-" + oldID} {
+		f := files{
+			"topics/" + topic + "/incarnation":           []byte(newID),
+			"topics/" + topic + "/p00000" + firstSegment: logFrame(0, "served"),
+		}
+		got, _ := f.readKept(t)
+		require.Empty(t, got, topic)
+		got, _ = f.readAll(t, ".", topic)
+		require.Equal(t, []string{"served"}, got, topic)
+	}
 }
