@@ -7,22 +7,23 @@ import (
 	"narad/cluster"
 	"narad/cluster/transport/wire"
 	"narad/env"
+	"narad/internal/pace"
 )
 
 // throttle is a rate limit shared by all copies from and to a node.
 type throttle struct {
 	rate int64 // bytes per second
 
-	mu   sync.Mutex  // guards free
-	free env.Instant // the end of the last turn
+	mu    sync.Mutex // guards pacer
+	pacer pace.Pacer
 }
 
 // turn books the time that a chunk takes at the throttle's rate, and returns when it may start.
 func (t *throttle) turn(now env.Instant, bytes int64) env.Instant {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	start := max(t.free, now)
-	t.free = start.Add(time.Duration(bytes * int64(time.Second) / t.rate))
+	start := now.Add(t.pacer.Debt(now))
+	t.pacer.Charge(now, time.Duration(bytes*int64(time.Second)/t.rate))
 	return start
 }
 

@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"narad/engine/internal/pace"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
+	"narad/internal/pace"
 	"narad/sim/disk"
 )
 

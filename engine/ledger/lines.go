@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"narad/engine/internal/pace"
 	"narad/env"
 	"narad/internal/minheap"
+	"narad/internal/pace"
 )
 
 // Fairness holds the settings of a fair topic.

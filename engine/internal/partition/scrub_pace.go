@@ -7,6 +7,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/pace"
 )
 
 const (
@@ -26,12 +27,14 @@ type scrubPacer struct {
 	perSecond int64
 	stopped   *env.Event
 	bytes     atomic.Int64 // read, and not yet added to a pass
-	paidAt    env.Instant  // when the rate limit has caught up with the reads so far
-	postponed bool         // a lock is held, so a later read must do the waiting
+	rate      pace.Pacer
+	postponed bool // a lock is held, so a later read must do the waiting
 }
 
 func newScrubPacer(e *env.Env, perSecond int64) *scrubPacer {
-	return &scrubPacer{env: e, perSecond: perSecond, stopped: e.NewEvent(), paidAt: e.Now()}
+	return &scrubPacer{
+		env: e, perSecond: perSecond, stopped: e.NewEvent(), rate: pace.Empty(e.Now()),
+	}
 }
 
 func (p *scrubPacer) stop() { p.stopped.Set() }
@@ -40,8 +43,8 @@ func (p *scrubPacer) stop() { p.stopped.Set() }
 func (p *scrubPacer) spend(bytes int64) error {
 	now := p.env.Now()
 	cost := time.Duration(float64(bytes) / float64(p.perSecond) * float64(time.Second))
-	p.paidAt = max(p.paidAt, now).Add(cost)
-	if wait := p.paidAt.Sub(now); wait >= minScrubSleep && !p.postponed {
+	p.rate.Charge(now, cost)
+	if wait := p.rate.Debt(now); wait >= minScrubSleep && !p.postponed {
 		return p.sleep(wait)
 	}
 	if p.stopped.IsSet() {

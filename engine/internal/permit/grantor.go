@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"narad/engine/internal/pace"
 	"narad/engine/routing"
 	"narad/env"
+	"narad/internal/pace"
 )
 
 const (

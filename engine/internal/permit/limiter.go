@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/engine/internal/pace"
 	"narad/engine/routing"
 	"narad/env"
+	"narad/internal/pace"
 )
 
 // minAlarmGap lets a high rate go out in batches. It is far below metastore.MinBurst, so no token

@@ -28,7 +28,7 @@ var simulated = []string{
 	"engine/internal/entry",
 	"engine/internal/partition",
 	"engine/internal/space",
-	"engine/internal/pace",
+	"internal/pace",
 	"engine/internal/permit",
 	"engine/internal/task",
 	"inflight",

@@ -27,11 +27,11 @@ env < env/envtest # a conformance suite depends on no implementation
 
 env, internal/record, internal/invariant < wal, segment # each log owns its files; siblings meet in dispatch and engine only
 env, internal/record, internal/invariant, internal/minheap < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
-env < engine/internal/pace # topics and keys share it
-inflight, engine/internal/pace, internal/minheap < engine/ledger # it decides what is due, and never reads a message
+env < internal/pace # every rate limit shares it
+inflight, internal/pace, internal/minheap < engine/ledger # it decides what is due, and never reads a message
 env, internal/base < internal/metastore # metadata is independent of message storage
 env, internal/invariant, internal/fifo < engine/waitqueue, engine/age # waiters and message ages depend only on tasks and clocks
-env < server/internal/admit # it counts units, whatever the resource
+internal/pace < server/internal/admit # it counts units, whatever the resource
 server/internal/admit < server/broker/schema # documents and messages are plain bytes
 NONE < internal/secretbox, server/broker/auth/sigv4 # cryptography knows no users or remotes
 internal/metastore, server/internal/admit, internal/secretbox, server/broker/auth/sigv4 < server/broker/auth # users and grants are independent of HTTP
@@ -45,7 +45,7 @@ engine/event, engine/age, engine/dispatch < engine/private # the engine shares t
 env < engine/internal/task # it runs any work
 engine/private < engine/internal/space # it counts bytes, whoever writes them
 inflight, engine/dispatch < engine/internal/entry # formats are fuzzed without an engine
-engine/internal/pace, engine/routing < engine/internal/permit # the protocol is tested without partitions or a network
+internal/pace, engine/routing < engine/internal/permit # the protocol is tested without partitions or a network
 engine/internal/task, engine/internal/permit, engine/internal/space, engine/internal/entry, engine/routing, engine/topicdir, internal/openfiles < engine/internal/partition # it sees its node only through Host
 engine/internal/partition < engine # it runs inside the simulator: no socket, no simulator, no HTTP
 

@@ -256,7 +256,7 @@ func TestBudgetForgets(t *testing.T) {
 	c, _ := b.take("x", "here", credential{})
 	require.True(t, c.clean)
 	b.refund(c)
-	require.True(t, b.names["x"].own.isFull(now))
+	require.True(t, b.names["x"].own.isFull(b.now()))
 }
 
 // Cancelling a request does not fail others waiting for the same result, even if it started the
@@ -301,7 +301,7 @@ func TestAbandonedFlight(t *testing.T) {
 			require.Zero(t, a.Queued())
 		}
 		require.Empty(t, a.flights)
-		require.True(t, a.budget.names["ann"].own.isFull(time.Now()))
+		require.True(t, a.budget.names["ann"].own.isFull(a.budget.now()))
 		release()
 		require.NoError(t, a.check(t.Context(), "ann", "secret", here))
 	})
@@ -436,7 +436,7 @@ func TestSuccessIsFree(t *testing.T) {
 		require.False(t, c.clean)
 		b.refund(c)
 	}
-	require.True(t, b.node.isFull(now))
+	require.True(t, b.node.isFull(b.now()))
 }
 
 func TestMay(t *testing.T) {

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"narad/env"
+	"narad/internal/pace"
 )
 
 // rate describes a token bucket that holds up to burst tokens and regains one per interval.
@@ -34,30 +37,25 @@ var (
 	perSite = rate{16, time.Minute}
 )
 
-// bucket is a token bucket, stored as the time at which it will be full again. It therefore needs
-// no refilling, and its zero value is full.
-type bucket struct{ full time.Time }
+// bucket is a token bucket in which each missing token is one interval of debt. Its zero value is
+// full.
+type bucket struct{ pace.Pacer }
 
-func (b *bucket) isFull(now time.Time) bool { return !b.full.After(now) }
+func (b *bucket) isFull(now env.Instant) bool { return b.Debt(now) == 0 }
 
 // has reports whether at least one token is left.
-func (b *bucket) has(r rate, now time.Time) bool {
-	return !b.full.After(now.Add(time.Duration(r.burst-1) * r.every))
+func (b *bucket) has(r rate, now env.Instant) bool {
+	return b.Debt(now) <= time.Duration(r.burst-1)*r.every
 }
 
 // take takes a token if there is one.
-func (b *bucket) take(r rate, now time.Time) bool {
-	if !b.has(r, now) {
-		return false
+func (b *bucket) take(r rate, now env.Instant) bool {
+	ok := b.has(r, now)
+	if ok {
+		b.Charge(now, r.every)
 	}
-	if b.full.Before(now) {
-		b.full = now
-	}
-	b.full = b.full.Add(r.every)
-	return true
+	return ok
 }
-
-func (b *bucket) refund(r rate) { b.full = b.full.Add(-r.every) }
 
 // nameBudget is the state of a name with recent failures or with attempts in progress.
 type nameBudget struct {
@@ -65,9 +63,11 @@ type nameBudget struct {
 
 	// These fields give an owner who retries precedence over a guesser (A8). Both lists hold the
 	// latest maxRefused credentials, oldest first.
-	refused   []credential // were over budget, and so never checked
-	wrong     []credential // were refused, then retried and found wrong
-	retriedAt time.Time    // when refused credentials that may be right were last presented again
+	refused []credential // were over budget, and so never checked
+	wrong   []credential // were refused, then retried and found wrong
+	// reservedUntil keeps the next token for a retry, after refused credentials that may be right
+	// were presented again.
+	reservedUntil env.Instant
 }
 
 const maxRefused = 64
@@ -94,7 +94,7 @@ type addressBudget struct {
 
 // budget limits failed logins.
 type budget struct {
-	now func() time.Time
+	now func() env.Instant // counts from the creation of the budget
 
 	mu        sync.Mutex // guards the fields below, and the entries that charges point to
 	node      bucket
@@ -110,8 +110,9 @@ const (
 )
 
 func newBudget(now func() time.Time) *budget {
+	created := now()
 	return &budget{
-		now:       now,
+		now:       func() env.Instant { return env.Instant(now().Sub(created)) },
 		names:     map[string]*nameBudget{},
 		addresses: map[string]*addressBudget{},
 		sites:     map[string]*bucket{},
@@ -145,9 +146,9 @@ func (b *budget) take(name, address string, cred credential) (charge, bool) {
 	// An owner retries one password and a guesser moves on, so a retry has the next token.
 	retry := n.isRetry(cred)
 	if retry {
-		n.retriedAt = now
+		n.reservedUntil = now.Add(2 * nameEvery)
 	}
-	yields := !retry && !c.clean && now.Sub(n.retriedAt) < 2*nameEvery
+	yields := !retry && !c.clean && now < n.reservedUntil
 
 	granted := !yields && b.takeOwn(c, now)
 	if !granted && c.trusted {
@@ -166,7 +167,7 @@ func (b *budget) take(name, address string, cred credential) (charge, bool) {
 
 // takeOwn takes a token from the name and, unless the name is clean, one from the node (A3, A4). If
 // either is missing, it takes nothing.
-func (b *budget) takeOwn(c charge, now time.Time) bool {
+func (b *budget) takeOwn(c charge, now env.Instant) bool {
 	if !c.name.own.has(perName, now) {
 		return false
 	}
@@ -178,7 +179,7 @@ func (b *budget) takeOwn(c charge, now time.Time) bool {
 
 // takeReserve takes a token from the name's reserve and one from the site (A8, A9). If either is
 // missing, it takes nothing.
-func (c charge) takeReserve(now time.Time) bool {
+func (c charge) takeReserve(now env.Instant) bool {
 	if !c.site.has(perSite, now) || !c.name.reserve.take(nameReserve, now) {
 		return false
 	}
@@ -209,15 +210,15 @@ func (b *budget) refund(c charge) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c.address.pending--
-	c.name.retriedAt = time.Time{}
+	c.name.reservedUntil = 0
 	if c.reserve {
-		c.name.reserve.refund(nameReserve)
-		c.site.refund(perSite)
+		c.name.reserve.Refund(nameReserve.every)
+		c.site.Refund(perSite.every)
 		return
 	}
-	c.name.own.refund(perName)
+	c.name.own.Refund(perName.every)
 	if !c.clean {
-		b.node.refund(perNode)
+		b.node.Refund(perNode.every)
 	}
 }
 
@@ -226,10 +227,10 @@ func (b *budget) fail(c charge) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c.address.pending--
-	c.address.failed.full = b.now().Add(cleanAfter)
+	c.address.failed.Pacer = pace.Empty(b.now().Add(cleanAfter))
 	if c.name.isRetry(c.credential) { // it was not the owner, so others need not yield to it
 		c.name.wrong = remember(c.name.wrong, c.credential)
-		c.name.retriedAt = time.Time{}
+		c.name.reservedUntil = 0
 	}
 }
 
@@ -254,7 +255,7 @@ func (b *budget) compareCached(address string, matches bool) bool {
 
 // forget evicts entries without recent failures, each time their number doubles. Beyond
 // maxAddresses it evicts arbitrary addresses, which gives each of them one more guess.
-func (b *budget) forget(now time.Time) {
+func (b *budget) forget(now env.Instant) {
 	if len(b.names)+len(b.addresses)+len(b.sites) < b.sweep {
 		return
 	}

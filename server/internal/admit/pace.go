@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/env"
+	"narad/internal/pace"
 )
 
 // minSweep is the number of tenants below which a Pacer does not look for idle ones.
@@ -20,8 +21,8 @@ type Pacer struct {
 	MaxDelay time.Duration
 
 	mu    sync.Mutex
-	paid  map[Tenant]env.Instant // when each tenant's debt will have run out
-	sweep int                    // number of entries at which to evict idle ones
+	debts map[Tenant]pace.Pacer
+	sweep int // number of entries at which to evict idle ones
 }
 
 // Delay charges a tenant for a request, and returns how long to hold it back. cost is the tolerated
@@ -30,22 +31,22 @@ func (p *Pacer) Delay(t Tenant, cost time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.Env.Now()
-	if p.paid == nil {
-		p.paid = map[Tenant]env.Instant{}
+	if p.debts == nil {
+		p.debts = map[Tenant]pace.Pacer{}
 	}
 	// Sweeping only when the map has doubled keeps the cost per request constant.
-	if len(p.paid) >= p.sweep {
-		maps.DeleteFunc(p.paid, func(_ Tenant, paid env.Instant) bool { return paid < now })
-		p.sweep = max(minSweep, 2*len(p.paid))
+	if len(p.debts) >= p.sweep {
+		maps.DeleteFunc(p.debts, func(_ Tenant, d pace.Pacer) bool { return d.Debt(now) == 0 })
+		p.sweep = max(minSweep, 2*len(p.debts))
 	}
 
-	var owed time.Duration
-	if paid, known := p.paid[t]; known {
-		owed = max(paid.Sub(now), 0)
+	d, known := p.debts[t]
+	if !known {
+		d = pace.Empty(now)
 	}
-	debt := min(owed+cost, p.Burst+p.MaxDelay)
-	p.paid[t] = now.Add(debt)
-	return max(debt-p.Burst, 0)
+	d.Charge(now, min(cost, p.Burst+p.MaxDelay-d.Debt(now)))
+	p.debts[t] = d
+	return max(d.Debt(now)-p.Burst, 0)
 }
 
 // activeFor is how long a tenant counts as active after a request.

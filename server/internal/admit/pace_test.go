@@ -30,7 +30,7 @@ func TestPacer(t *testing.T) {
 			p.Delay(Tenant{Name: fmt.Sprint(i)}, cost)
 			time.Sleep(cost)
 		}
-		require.LessOrEqual(t, len(p.paid), minSweep)
+		require.LessOrEqual(t, len(p.debts), minSweep)
 	})
 }
 

@@ -1,7 +1,10 @@
-// Package pace implements the token bucket behind the rates of topics and keys (LIM-02).
+// Package pace implements the token bucket behind every rate limit. It reads no clock and never
+// waits, so simulated code can use it.
 //
 // A bucket is stored as the time at which it was empty, or would have been if it had no brim. That
-// time does not depend on the rate, so a new rate applies at once.
+// time does not depend on the rate, so a new rate applies at once. A [Pacer] is used in one of two
+// ways. With a [Limit] it hands out equal tokens, as for the rates of topics and keys (LIM-02).
+// With [Pacer.Charge] it saves up nothing and runs into debt, which suits costs that vary.
 package pace
 
 import (
@@ -64,6 +67,18 @@ func (p *Pacer) Take(l Limit, now env.Instant) {
 		p.emptyAt = now.Add(l.Interval - p.saved(l, now))
 	}
 }
+
+// Charge adds to the pacer's debt. cost is the time that an operation takes at the limited rate.
+func (p *Pacer) Charge(now env.Instant, cost time.Duration) {
+	p.emptyAt = max(p.emptyAt, now).Add(cost)
+}
+
+// Refund takes back a charge.
+func (p *Pacer) Refund(cost time.Duration) { p.emptyAt = p.emptyAt.Add(-cost) }
+
+// Debt returns how long from now the charges so far take to pay off. The zero pacer has no debt
+// from instant 0 on.
+func (p Pacer) Debt(now env.Instant) time.Duration { return max(p.emptyAt.Sub(now), 0) }
 
 func (p Pacer) saved(l Limit, now env.Instant) time.Duration {
 	return min(now.Sub(p.emptyAt), l.capacity())
