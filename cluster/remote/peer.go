@@ -2,7 +2,6 @@ package remote
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"narad/env"
@@ -34,14 +33,13 @@ type peer struct {
 	m        *Remotes
 	conn     Conn
 	password string
-	unusable *Failure // if set, conn is nil
+	unusable *Failure       // if set, conn is nil
+	inFlight *env.Semaphore // a permit for each produce request
 
 	// Remotes.mu guards the rest.
 	gate       gate
 	outage     outage // lasts while the gate is closed
-	inFlight   int64
-	window     int64        // the limit on inFlight, at most Limits.MaxInFlight
-	waiters    []*env.Event // lanes waiting for an in-flight slot
+	window     int64  // the limit on inFlight, at most Limits.MaxInFlight
 	chunkBytes int
 	accepted   int // requests accepted since chunkBytes last changed
 	contact    Contact
@@ -63,7 +61,8 @@ type gate struct {
 func (m *Remotes) newPeer(r *metastore.Remote) *peer {
 	p := &peer{
 		Remote: r, m: m, unusable: ErrInsecure,
-		window: r.Limits.MaxInFlight, chunkBytes: maxChunkBytes,
+		inFlight: m.env.NewSemaphore(int(r.Limits.MaxInFlight)),
+		window:   r.Limits.MaxInFlight, chunkBytes: maxChunkBytes,
 	}
 	if m.opts.Connector == nil {
 		return p
@@ -108,43 +107,6 @@ func (p *peer) do(in *scope, q Request) (r Response, f *Failure) {
 	return r, Failf(Unavailable, "%v", err)
 }
 
-// acquireSlot waits for an in-flight slot. If it returns true, the caller must call releaseSlot.
-func (p *peer) acquireSlot(in *scope) bool {
-	mine := p.m.env.NewEvent()
-	p.m.mu.Lock()
-	p.waiters = append(p.waiters, mine)
-	p.admitLocked()
-	p.m.mu.Unlock()
-	if in.wait(mine) {
-		return true
-	}
-	p.m.mu.Lock()
-	defer p.m.mu.Unlock()
-	if at := slices.Index(p.waiters, mine); at >= 0 {
-		p.waiters = slices.Delete(p.waiters, at, at+1)
-	} else { // the slot was granted in the meantime
-		p.inFlight--
-		p.admitLocked()
-	}
-	return false
-}
-
-func (p *peer) releaseSlot() {
-	p.m.mu.Lock()
-	defer p.m.mu.Unlock()
-	p.inFlight--
-	p.admitLocked()
-}
-
-// admitLocked gives the free slots to the waiting lanes, in order.
-func (p *peer) admitLocked() {
-	for len(p.waiters) > 0 && p.inFlight < p.window {
-		p.waiters[0].Set()
-		p.waiters = p.waiters[1:]
-		p.inFlight++
-	}
-}
-
 // noteLocked records the outcome of a produce request, and how long it took.
 func (p *peer) noteLocked(f *Failure, took time.Duration) {
 	p.noteContactLocked(f)
@@ -164,12 +126,17 @@ func (p *peer) shrinkLocked(f *Failure, took time.Duration) {
 	timedOut := f.TimedOut || took >= slowFailure
 	bodyTooLarge := f.Class == RecordTooLarge && f.message == 0 // the remote named no record
 	if timedOut {
-		p.window = max(p.window/2, 1)
+		p.setWindowLocked(p.window / 2)
 	}
 	if timedOut || bodyTooLarge {
 		p.chunkBytes = max(p.chunkBytes/2, minChunkBytes)
 		p.accepted = 0
 	}
+}
+
+func (p *peer) setWindowLocked(requests int64) {
+	p.window = min(max(requests, 1), p.Limits.MaxInFlight)
+	p.inFlight.SetLimit(int(p.window))
 }
 
 // strikeLocked counts a failure of the whole remote against the open gate. Unavailability may be
@@ -188,7 +155,7 @@ func (p *peer) noteAcceptedLocked() {
 	if p.accepted == growAfter {
 		p.accepted = 0
 		p.chunkBytes = min(2*p.chunkBytes, maxChunkBytes)
-		p.window = min(2*p.window, p.Limits.MaxInFlight)
+		p.setWindowLocked(2 * p.window)
 	}
 }
 

@@ -102,7 +102,7 @@ func (s *spillLog) tryDrain() error {
 		return err
 	}
 
-	s.d.permits.drain.acquire()
+	s.d.permits.drain.Acquire()
 	defer s.endDrain()
 	if s.isEnding() {
 		return errSpillEnded
@@ -136,7 +136,7 @@ func (s *spillLog) endDrain() {
 	s.file.Lock()
 	defer s.file.Unlock()
 	s.suspend()
-	s.d.permits.drain.release()
+	s.d.permits.drain.Release()
 }
 
 // drainToEnd drains the log and closes it permanently, with a durable checkpoint at its end, so

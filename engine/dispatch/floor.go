@@ -39,8 +39,8 @@ func (s *spillLog) lowestOrigin() uint64 {
 		return s.lowest
 	}
 	if s.log == nil && !s.staysOpen() { // open it for this read only (spillfiles.go)
-		s.d.permits.write.acquire()
-		defer s.d.permits.write.release()
+		s.d.permits.write.Acquire()
+		defer s.d.permits.write.Release()
 		defer s.suspend()
 	}
 	log, err := s.open()

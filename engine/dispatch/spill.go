@@ -187,8 +187,8 @@ func (s *spillLog) write(records []segment.Record) error {
 	s.file.Lock()
 	defer s.file.Unlock()
 	if s.log == nil && !s.staysOpen() { // open it for this write only (spillfiles.go)
-		s.d.permits.write.acquire()
-		defer s.d.permits.write.release()
+		s.d.permits.write.Acquire()
+		defer s.d.permits.write.Release()
 		defer s.suspend()
 	}
 	log, err := s.open()
@@ -401,7 +401,7 @@ func (s *spillLog) close() error {
 	s.log = nil
 	if s.kept {
 		s.kept = false
-		defer s.d.permits.keep.release()
+		defer s.d.permits.keep.Release()
 	}
 	if log == nil {
 		return nil

@@ -476,7 +476,7 @@ func TestLateWriteToAnEndedSpillLog(t *testing.T) {
 		r.send(to(0), "a")
 		r.env.Sleep(time.Minute)
 		require.Equal(t, []string{"a"}, d.payloads())
-		require.Equal(t, newSpillPermits(r.env, 0).keep.free, r.d.permits.keep.free)
+		require.Zero(t, r.d.permits.keep.Held())
 	})
 }
 

@@ -1,10 +1,7 @@
 package dispatch
 
 import (
-	"sync"
-
 	"narad/env"
-	"narad/internal/fifo"
 )
 
 // Any number of partitions may be unavailable at once, and one without a spill log would hold back
@@ -20,9 +17,9 @@ const (
 
 // spillPermits divides the limit on open spill logs among their uses.
 type spillPermits struct {
-	keep  *semaphore // staying open between uses
-	write *semaphore // being open for one write
-	drain *semaphore // being open, and holding a batch in memory, for a drain
+	keep  *env.Semaphore // staying open between uses
+	write *env.Semaphore // being open for one write
+	drain *env.Semaphore // being open, and holding a batch in memory, for a drain
 }
 
 // newSpillPermits returns the permits that fit in the given number of open files. 0 means no limit.
@@ -34,60 +31,16 @@ func newSpillPermits(e *env.Env, files int) spillPermits {
 	writes := min(logs/4, maxSpillUsers)
 	drains := max(writes, 2) // one slow partition must not hold up all others
 	return spillPermits{
-		keep:  &semaphore{env: e, free: logs - writes - drains},
-		write: &semaphore{env: e, free: writes},
-		drain: &semaphore{env: e, free: drains},
+		keep:  e.NewSemaphore(logs - writes - drains),
+		write: e.NewSemaphore(writes),
+		drain: e.NewSemaphore(drains),
 	}
-}
-
-// semaphore is a counting semaphore that serves its waiters in order.
-type semaphore struct {
-	env *env.Env
-
-	mu      sync.Mutex // guards the fields below
-	free    int
-	waiting fifo.Queue[*env.Event]
-}
-
-func (s *semaphore) tryAcquire() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.free == 0 {
-		return false
-	}
-	s.free--
-	return true
-}
-
-func (s *semaphore) acquire() {
-	s.mu.Lock()
-	if s.free > 0 {
-		s.free--
-		s.mu.Unlock()
-		return
-	}
-	granted := s.env.NewEvent()
-	s.waiting.Push(granted)
-	s.mu.Unlock()
-	granted.Wait()
-}
-
-func (s *semaphore) release() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.waiting.Len() == 0 {
-		s.free++
-		return
-	}
-	// Hand the permit straight to the first waiter, so that no later caller can take it.
-	s.waiting.Items()[0].Set()
-	s.waiting.Pop()
 }
 
 // staysOpen reports whether the log may stay open after its use. s.file must be held.
 func (s *spillLog) staysOpen() bool {
 	if !s.kept && !s.ended {
-		s.kept = s.d.permits.keep.tryAcquire()
+		s.kept = s.d.permits.keep.TryAcquire()
 	}
 	return s.kept
 }

@@ -56,7 +56,7 @@ func TestMorePartitionsAreDownThanLogsMayBeOpen(t *testing.T) {
 			}
 			require.Zero(t, r.d.Backlog(nil))
 			require.LessOrEqual(t, peak-idle, files)
-			require.Equal(t, newSpillPermits(r.env, files).keep.free, r.d.permits.keep.free)
+			require.Zero(t, r.d.permits.keep.Held())
 		})
 	}
 }
@@ -94,7 +94,7 @@ func TestSpillLogStaysOpenForItsDrain(t *testing.T) {
 			require.Equal(t, fails, r.d.Backlog(nil) > 0)
 			both[0].mute, both[1].mute = false, false
 			r.env.Sleep(time.Minute)
-			require.Equal(t, newSpillPermits(r.env, r.files).keep.free, r.d.permits.keep.free)
+			require.Zero(t, r.d.permits.keep.Held())
 		})
 	}
 }
