@@ -1,31 +1,19 @@
 package age
 
 import (
-	"bytes"
-	"encoding/binary"
-	"encoding/json"
 	"errors"
-	"hash/crc32"
 	"io/fs"
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/statefile"
 )
 
-// The clock file has this format:
-//
-//	offset  size  little-endian
-//	     0     8  magic "NARADAGE"
-//	     8     4  CRC-32C over [12, end of the file)
-//	    12        JSON: {"wall_ms":W,"jumps":[{"at_ms":A,"by_ms":B},…]}
-//
-// It is replaced atomically, so a file that fails verification is corrupt.
-
-// MarkName is the file's name in the data directory.
-const MarkName = "clock"
-
-// MaxMarkSize is the maximum file size in bytes.
-const MaxMarkSize = 1 << 20
+// The name of the clock file in the data directory, and its format.
+const (
+	MarkName                = "clock"
+	MarkFile statefile.Kind = "NARADAGE"
+)
 
 // Mark is the content of the clock file.
 type Mark struct {
@@ -40,41 +28,6 @@ type Jump struct {
 	ByMs int64 `json:"by_ms"`
 }
 
-const (
-	magic      = "NARADAGE"
-	headerSize = 12
-)
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// ErrInvalidMark reports a corrupt clock file.
-var ErrInvalidMark = errors.New("invalid or corrupt clock file")
-
-// EncodeMark returns the file contents for m.
-func EncodeMark(m Mark) ([]byte, error) {
-	payload, err := json.Marshal(m)
-	if err != nil {
-		return nil, err
-	}
-	b := binary.LittleEndian.AppendUint32([]byte(magic), crc32.Checksum(payload, castagnoli))
-	return append(b, payload...), nil
-}
-
-// DecodeMark parses a clock file. The only error is ErrInvalidMark.
-func DecodeMark(b []byte) (m Mark, err error) {
-	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(magic)) {
-		return Mark{}, ErrInvalidMark
-	}
-	payload := b[headerSize:]
-	if binary.LittleEndian.Uint32(b[len(magic):]) != crc32.Checksum(payload, castagnoli) {
-		return Mark{}, ErrInvalidMark
-	}
-	if json.Unmarshal(payload, &m) != nil {
-		return Mark{}, ErrInvalidMark
-	}
-	return m, nil
-}
-
 // The clock file preserves the known jumps and the last wall clock reading across restarts. Without
 // it, a clock correction before a restart would make new messages look old. Downtime cannot be
 // distinguished from a clock change, so it counts as a jump. A message's age is therefore the
@@ -84,7 +37,8 @@ func DecodeMark(b []byte) (m Mark, err error) {
 // Load restores the state saved by the previous run. After an error the clock is still usable, and
 // treats all stored messages as new.
 func (c *Clock) Load(root vfs.Dir, now env.Instant, wallMs int64) error {
-	m, err := readMark(root)
+	var m Mark
+	err := MarkFile.Read(root, MarkName, &m)
 	switch {
 	case errors.Is(err, fs.ErrNotExist): // no topic has had a retention yet
 		err = nil
@@ -97,21 +51,9 @@ func (c *Clock) Load(root vfs.Dir, now env.Instant, wallMs int64) error {
 	return err
 }
 
-func readMark(root vfs.Dir) (Mark, error) {
-	b, err := vfs.ReadFile(root, MarkName, MaxMarkSize)
-	if err != nil {
-		return Mark{}, err
-	}
-	return DecodeMark(b)
-}
-
 // Save writes the clock file. Errors are ignored, because they only delay retention after the next
 // restart.
-func (c *Clock) Save(root vfs.Dir) {
-	if b, err := EncodeMark(c.mark()); err == nil {
-		vfs.ReplaceFile(root, MarkName, b)
-	}
-}
+func (c *Clock) Save(root vfs.Dir) { _ = MarkFile.Write(root, MarkName, c.mark()) }
 
 func (c *Clock) mark() Mark {
 	m := Mark{WallMs: c.wallMs}

@@ -30,7 +30,8 @@ env, internal/record, internal/invariant, internal/minheap < inflight, committer
 env < internal/pace # every rate limit shares it
 inflight, internal/pace, internal/minheap < engine/ledger # it decides what is due, and never reads a message
 env, internal/base < internal/metastore # metadata is independent of message storage
-env, internal/invariant, internal/fifo < engine/waitqueue, engine/age # waiters and message ages depend only on tasks and clocks
+env, internal/invariant, internal/fifo < engine/waitqueue # waiters depend only on tasks and clocks
+env, internal/statefile < engine/age # message ages depend only on clocks, and the file that remembers them
 internal/pace < server/internal/admit # it counts units, whatever the resource
 server/internal/admit < server/broker/schema # documents and messages are plain bytes
 NONE < internal/secretbox, server/broker/auth/sigv4 # cryptography knows no users or remotes

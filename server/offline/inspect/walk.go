@@ -156,8 +156,8 @@ func (x *inspector) clockFile(d vfs.Dir, n *Node) {
 	if b == nil {
 		return
 	}
-	m, err := age.DecodeMark(b)
-	if err != nil {
+	var m age.Mark
+	if err := age.MarkFile.Decode(b, &m); err != nil {
 		n.Summary = "damaged wall clock state"
 		x.damage(n, 0, n.Size, "clock", err.Error(),
 			"Retention treats all existing messages as new, and so removes them later than usual.",
