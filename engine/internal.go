@@ -99,8 +99,8 @@ type deliveryInternals struct {
 }
 
 type specInternals struct {
-	// Tie atomically attaches the new topic to a fan-out parent.
-	Tie *metastore.ParentLink
+	// ParentLink atomically attaches the new topic to a fan-out parent.
+	ParentLink *metastore.ParentLink
 	// RetentionMs, unless 0, replaces Retention. The HTTP API and the metastore allow any int64 of
 	// milliseconds, whereas a time.Duration ends at 292 years.
 	RetentionMs int64

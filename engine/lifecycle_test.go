@@ -921,7 +921,7 @@ func TestChildOfATrackedParentIsTracked(t *testing.T) {
 		link := metastore.Link{Child: "child", Epoch: "0123456789abcdef"}
 		link.Starts = make([]metastore.Start, 1)
 		spec := TopicSpec{Name: "child"}
-		spec.Tie = &metastore.ParentLink{Parent: "t", ParentID: l.first().Address().Incarnation, Link: link}
+		spec.ParentLink = &metastore.ParentLink{Parent: "t", ParentID: l.first().Address().Incarnation, Link: link}
 		l.call(func(e *core) {
 			child, err := e.CreateTopic(spec)
 			require.NoError(t, err)

@@ -143,7 +143,7 @@ func TestRetrySettingsReachOtherTopics(t *testing.T) {
 			parent, _ := e.Topic("dead")
 			link := metastore.Link{Child: "mirror", Epoch: string(parent.ID)}
 			tie := &metastore.ParentLink{Parent: "dead", ParentID: parent.ID, Link: link}
-			_, err := e.CreateTopic(TopicSpec{Name: "mirror", specInternals: specInternals{Tie: tie}})
+			_, err := e.CreateTopic(TopicSpec{Name: "mirror", specInternals: specInternals{ParentLink: tie}})
 			return err
 		})
 		requireAltered(func(e *core) error {

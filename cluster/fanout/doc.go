@@ -43,5 +43,6 @@
 //	    A repeat that may have another key is copied only if its original was not.
 //
 // Start with sink.go, the contract with a child, and worker.go, which moves one cursor. feed.go
-// runs a partition's workers, and links.go attaches and detaches children.
+// runs a partition's workers, links.go attaches and detaches children, and catchup.go lets them
+// catch up first.
 package fanout

@@ -231,7 +231,7 @@ func TestFeedEndsAheadOfTheWatchers(t *testing.T) {
 	far := &farChild{answersIn: 100 * time.Millisecond}
 	far.run(t, 1, func(f *rig, owner *simcluster.Member) {
 		var second metastore.ParentLink
-		f.at.Do(func(n *node.Node) { second = n.Fanout.NewTie(f.parent, "second", 0) })
+		f.at.Do(func(n *node.Node) { second = n.Fanout.NewLink(f.parent, "second", 0) })
 		second.Remote = &metastore.RemoteLink{Name: "far", Topic: "u", Lanes: 1}
 		f.produce(0, 20)
 		f.Await("a request", time.Second, func() bool { return far.calls > 0 })

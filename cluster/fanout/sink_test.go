@@ -90,7 +90,7 @@ func (f *rig) change(c metastore.Change) {
 
 func (f *rig) attachFar() {
 	var tie metastore.ParentLink
-	f.at.Do(func(n *node.Node) { tie = n.Fanout.NewTie(f.parent, "child", 0) })
+	f.at.Do(func(n *node.Node) { tie = n.Fanout.NewLink(f.parent, "child", 0) })
 	tie.Remote = &metastore.RemoteLink{Name: "far", Topic: "t", Lanes: 1}
 	f.change(metastore.AttachRemote(tie))
 }

@@ -75,12 +75,12 @@ func (f *Fanout) AwaitCopies(child string) bool {
 		return true
 	}
 	goals := f.partitionStatus(parent)
-	now := goals
-	for dueLag([]metastore.Link{link}, now, goals) > 0 && f.env.Now() < deadline {
-		now = f.hurry(parent)
+	latest := goals
+	for dueLag([]metastore.Link{link}, latest, goals) > 0 && f.env.Now() < deadline {
+		latest = f.hurry(parent)
 	}
 	for i, goal := range goals {
-		if goal == nil || i >= len(now) || now[i] == nil || progressOf(link, now[i]).Next < goal.End {
+		if goal == nil || i >= len(latest) || latest[i] == nil || progressOf(link, latest[i]).Next < goal.End {
 			return false
 		}
 	}

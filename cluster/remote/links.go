@@ -44,7 +44,7 @@ func (m *Remotes) Attach(
 		return a, fmt.Errorf("%w link: from must be attach, unconsumed or earliest", metastore.ErrInvalid)
 	}
 
-	a.ParentLink = m.fanout.NewTie(parent, spec.Child, spec.DelayMs)
+	a.ParentLink = m.fanout.NewLink(parent, spec.Child, spec.DelayMs)
 	a.Warnings = m.warnings(parent)
 	a.Remote = &spec.RemoteLink
 	// The plan reads a when it runs, so the real change includes what is filled in below.
@@ -105,26 +105,26 @@ func (m *Remotes) warnings(parent metastore.Topic) []string {
 }
 
 // Pause pauses a link once its in-flight requests finish.
-func (m *Remotes) Pause(tie metastore.ParentLink, pause metastore.Pause, guards ...metastore.Guard) error {
+func (m *Remotes) Pause(link metastore.ParentLink, pause metastore.Pause, guards ...metastore.Guard) error {
 	edit := func(p *metastore.Pause, _ *metastore.RemoteLink) { *p = pause }
-	return m.editChild(tie, edit, guards...)
+	return m.editChild(link, edit, guards...)
 }
 
 // Resume resumes a link and rechecks its target immediately. If acceptTarget is set, the link
 // adopts whichever remote topic now has the name. It may fail with Checks, *QuotaError or
 // metastore.ErrNotAttached.
-func (m *Remotes) Resume(tie metastore.ParentLink, acceptTarget bool, guards ...metastore.Guard) error {
+func (m *Remotes) Resume(link metastore.ParentLink, acceptTarget bool, guards ...metastore.Guard) error {
 	var checks Checks
 	if acceptTarget {
 		if err := m.spend(childWrites); err != nil {
 			return err
 		}
-		checks = m.checkAll(Probe{Remote: tie.Remote.Name, Topic: tie.Remote.Topic, Source: tie.Parent})
+		checks = m.checkAll(Probe{Remote: link.Remote.Name, Topic: link.Remote.Topic, Source: link.Parent})
 		if checks.Failure() != nil {
 			return checks
 		}
 	}
-	return m.editChild(tie, func(p *metastore.Pause, l *metastore.RemoteLink) {
+	return m.editChild(link, func(p *metastore.Pause, l *metastore.RemoteLink) {
 		*p = metastore.Pause{}
 		if acceptTarget {
 			l.TargetID = checks[0].TargetID
@@ -137,13 +137,13 @@ var ErrNotBlocked = errors.New("this record does not block the child")
 
 // Skip drops the record that is blocking a cursor. It may fail with ErrNotBlocked, *QuotaError or
 // metastore.ErrNotAttached.
-func (m *Remotes) Skip(tie metastore.ParentLink, record metastore.Skip, guards ...metastore.Guard) error {
-	parent, _ := m.store.Get(tie.Parent)
+func (m *Remotes) Skip(link metastore.ParentLink, record metastore.Skip, guards ...metastore.Guard) error {
+	parent, _ := m.store.Get(link.Parent)
 	for _, child := range m.fanout.Children(parent) {
-		if child.Epoch != tie.Epoch || !isBlockedAt(&child, record) {
+		if child.Epoch != link.Epoch || !isBlockedAt(&child, record) {
 			continue
 		}
-		return m.editChild(tie, func(_ *metastore.Pause, l *metastore.RemoteLink) {
+		return m.editChild(link, func(_ *metastore.Pause, l *metastore.RemoteLink) {
 			excess := max(0, len(l.Skips)+1-metastore.MaxSkips) // the oldest skips make room
 			l.Skips = append(l.Skips[excess:], record)
 		}, guards...)
@@ -161,26 +161,26 @@ func isBlockedAt(child *fanout.Child, record metastore.Skip) bool {
 }
 
 func (m *Remotes) editChild(
-	tie metastore.ParentLink, edit func(*metastore.Pause, *metastore.RemoteLink), guards ...metastore.Guard,
+	link metastore.ParentLink, edit func(*metastore.Pause, *metastore.RemoteLink), guards ...metastore.Guard,
 ) error {
 	if err := m.spend(childWrites); err != nil {
 		return err
 	}
-	return m.fanout.Change(metastore.EditRemoteChild(tie, edit), guards...)
+	return m.fanout.Change(metastore.EditRemoteChild(link, edit), guards...)
 }
 
 // Detach removes a remote child. It may fail with metastore.ErrNotAttached or the errors of
 // [Remotes.Shipped].
-func (m *Remotes) Detach(tie metastore.ParentLink, force bool, guards ...metastore.Guard) error {
+func (m *Remotes) Detach(link metastore.ParentLink, force bool, guards ...metastore.Guard) error {
 	if !force {
-		if err := m.Shipped(tie.Parent, tie.Child); err != nil {
+		if err := m.Shipped(link.Parent, link.Child); err != nil {
 			return err
 		}
 	}
 	if err := m.spend(childWrites); err != nil {
 		return err
 	}
-	return m.fanout.Change(metastore.Detach(tie.Parent, tie.Link), guards...)
+	return m.fanout.Change(metastore.Detach(link.Parent, link.Link), guards...)
 }
 
 // UnshippedError means that a remote child lacks, or may lack, accepted messages.

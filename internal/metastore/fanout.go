@@ -29,10 +29,10 @@ type ParentLink struct {
 // CreateChild returns a plan that creates a topic as a child, placing its partitions away from the
 // owners of the parent's (FAN-02). schema may be nil. The plan fails with the errors of
 // [Store.CreateWithSchema] and [Attach].
-func CreateChild(tie ParentLink, child Topic, schema json.RawMessage) Plan {
+func CreateChild(link ParentLink, child Topic, schema json.RawMessage) Plan {
 	return func(s *State) (c Change, err error) {
-		c = Change{Op: opCreateChild, Topic: &child, ParentLink: &tie}
-		c.AvoidTargets = s.hasTargetsToAvoid(tie.Parent)
+		c = Change{Op: opCreateChild, Topic: &child, ParentLink: &link}
+		c.AvoidTargets = s.hasTargetsToAvoid(link.Parent)
 		if schema != nil {
 			c.Schema, err = compactDocument(schema)
 		}
@@ -42,8 +42,8 @@ func CreateChild(tie ParentLink, child Topic, schema json.RawMessage) Plan {
 
 // Attach returns a plan that makes an incarnation of a topic a child. A child without a schema
 // adopts the parent's versions. Errors: ErrNotFound, ErrInvalid, ErrLinkConflict, ErrSchemaBudget.
-func Attach(tie ParentLink, childID base.Incarnation) Plan {
-	return Change{Op: opAttach, Topic: &Topic{Name: tie.Child, ID: childID}, ParentLink: &tie}.always
+func Attach(link ParentLink, childID base.Incarnation) Plan {
+	return Change{Op: opAttach, Topic: &Topic{Name: link.Child, ID: childID}, ParentLink: &link}.always
 }
 
 // Detach returns a plan that removes a link. Errors: ErrNotAttached.

@@ -75,14 +75,14 @@ func (s *State) findRemoteChild(name string) (ParentLink, bool) {
 
 // AttachRemote returns a change that adds a remote child. Errors: ErrNotFound, ErrRemoteNotFound,
 // ErrInvalid, ErrLinkConflict.
-func AttachRemote(tie ParentLink) Change { return Change{Op: opAttachRemote, ParentLink: &tie} }
+func AttachRemote(link ParentLink) Change { return Change{Op: opAttachRemote, ParentLink: &link} }
 
 // EditRemoteChild returns a plan that calls edit to modify a link's pause and remote fields.
 // Errors: ErrNotAttached, ErrInvalid.
-func EditRemoteChild(tie ParentLink, edit func(*Pause, *RemoteLink)) Plan {
+func EditRemoteChild(link ParentLink, edit func(*Pause, *RemoteLink)) Plan {
 	return func(s *State) (Change, error) {
-		now, found := s.RemoteChild(tie.Child)
-		if !found || now.Epoch != tie.Epoch || now.ParentID != tie.ParentID {
+		now, found := s.RemoteChild(link.Child)
+		if !found || now.Epoch != link.Epoch || now.ParentID != link.ParentID {
 			return Change{}, ErrNotAttached
 		}
 		l := Link{Child: now.Child, Epoch: now.Epoch, Pause: now.Pause, Remote: new(*now.Remote)}

@@ -113,7 +113,7 @@ type linker interface {
 // rehearsalLinks makes links in a scratch store, where they need no attach points.
 type rehearsalLinks struct{ queue rehearsalQueue }
 
-func (l rehearsalLinks) newTie(parent metastore.Topic, child string, delayMs int64) metastore.ParentLink {
+func (l rehearsalLinks) newLink(parent metastore.Topic, child string, delayMs int64) metastore.ParentLink {
 	epoch := fmt.Sprintf("%016x", l.queue.store.Version())
 	link := metastore.Link{Child: child, Epoch: epoch, DelayMs: delayMs}
 	return metastore.ParentLink{Parent: parent.Name, ParentID: parent.ID, Link: link}
@@ -122,13 +122,13 @@ func (l rehearsalLinks) newTie(parent metastore.Topic, child string, delayMs int
 func (l rehearsalLinks) Create(
 	parent metastore.Topic, spec engine.TopicSpec, delayMs int64, guards ...metastore.Guard,
 ) (metastore.Topic, error) {
-	spec.Tie = new(l.newTie(parent, spec.Name, delayMs))
+	spec.ParentLink = new(l.newLink(parent, spec.Name, delayMs))
 	return l.queue.CreateTopic(spec, guards...)
 }
 
 func (l rehearsalLinks) Attach(
 	parent, child metastore.Topic, delayMs int64, guards ...metastore.Guard,
 ) error {
-	attach := metastore.Attach(l.newTie(parent, child.Name, delayMs), child.ID)
+	attach := metastore.Attach(l.newLink(parent, child.Name, delayMs), child.ID)
 	return metastore.Guarded(l.queue.store, guards...).Propose(attach)
 }
