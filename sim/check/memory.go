@@ -37,7 +37,7 @@ var lastingMaps = []string{
 	"group.replica.contacts", "rpc.Endpoint.inbound", "rpc.Endpoint.links",
 	"rpc.Endpoint.refusals", "rpc.Endpoint.timeouts", "cluster.moveTracker.routes",
 	"consume.batchLimits.byOwner", "consume.backlogs.byOwner", "partition.flush.goals",
-	"partition.ownClock.AheadMs", "group.group.standings",
+	"skew.Reference.AheadMs", "group.group.standings",
 	// By kind of warning.
 	"partition.dedupReports.quietUntil",
 }

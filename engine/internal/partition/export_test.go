@@ -9,6 +9,7 @@ import (
 	"narad/engine/age"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
+	"narad/engine/internal/skew"
 	"narad/engine/internal/task"
 	"narad/engine/ledger"
 	"narad/engine/private"
@@ -26,7 +27,7 @@ import (
 
 const (
 	CleanupBackoff      = cleanupBackoff
-	CommitMarginMs      = commitMarginMs
+	CommitMarginMs      = skew.CommitMarginMs
 	CompactBytes        = compactBytes
 	DedupReadTimeout    = dedupReadTimeout
 	DedupReportInterval = dedupReportInterval
@@ -218,7 +219,7 @@ func (sh *Shared) WindowWritten(v committer.WindowWritten) {
 	sh.windowWritten(v)
 }
 
-func (s *appliedState) Clocks() *leaderClocks { return &s.clocks }
+func (s *appliedState) Clocks() *skew.Bounds { return &s.clocks }
 
 func (c *checkpoint) Unsent() []ledger.Run { return c.unsent }
 

@@ -60,7 +60,7 @@ import (
 //	    or filled (replica_fill.go). Only the survivor of a recovery gives up records that a
 //	    consumer may need (replica_survivor.go).
 //	R6  A new leader converts each timestamp of an earlier leader to the latest value that clock
-//	    skew allows, so that nothing becomes due or expires early (replica_clock.go).
+//	    skew allows, so that nothing becomes due or expires early (package skew).
 //	R7  A copy that is replaced is set aside by a single rename, and is never compared with another
 //	    copy. Only the group decides when it may be removed (replica_aside.go).
 //	R8  A replica is damaged if its files hold less than it had synced, or if an entry has a

@@ -431,3 +431,20 @@ func (r *replica) writeChunk(x entry.Entry) error {
 	defer r.p.shared.space.Release(size)
 	return r.inDir(func(dir vfs.Dir) error { return ledger.WriteChunk(dir, x.ID, x.Offset, x.Body) })
 }
+
+// restartDelays makes the delays of records that are being applied count from now. A delay must not
+// start before the producer gets its response, but the commit time was assigned earlier, before the
+// record was replicated (RTY-05).
+func (r *replica) restartDelays(records []segment.Record) {
+	for i := range records {
+		if records[i].Fields.DelayMs() == 0 {
+			continue
+		}
+		p := r.p
+		nowMs := p.shared.env.Wall().UnixMilli()
+		p.queue.mu.Lock()
+		defer p.queue.mu.Unlock()
+		p.shift.LagAtMs, p.shift.LagMs = nowMs, max(p.shift.LagMs, nowMs-records[i].CommittedMs)
+		return
+	}
+}

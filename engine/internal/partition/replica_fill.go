@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/engine/internal/entry"
+	"narad/engine/internal/skew"
 	"narad/engine/private"
 	"narad/engine/routing"
 	"narad/engine/topicdir"
@@ -161,7 +162,7 @@ type sourceState struct {
 	end      int64         // the high watermark
 	consumer []entry.Entry // the entries that install its consumer state
 	runs     []entry.Entry // the ID and size of each run that this state needs
-	clocks   leaderClocks
+	clocks   skew.Bounds
 }
 
 func (r *replica) fetchState(source fillSource) (sourceState, error) {
@@ -177,8 +178,10 @@ func (r *replica) fetchState(source fillSource) (sourceState, error) {
 	sh := r.p.shared
 	nowMs := sh.env.Wall().UnixMilli()
 	state := sourceState{
-		end:    reply[0].Offset,
-		clocks: leaderClocks{SlowestMs: max(nowMs-reply[0].StampMs, 0), Own: sh.ownClock()},
+		end: reply[0].Offset,
+		clocks: skew.Bounds{
+			SlowestMs: max(nowMs-reply[0].StampMs, 0), Own: sh.replicas.clock.Reference(),
+		},
 	}
 	for _, x := range reply[1:] {
 		if x.Kind == entry.ReplyRunSize {

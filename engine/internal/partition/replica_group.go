@@ -10,6 +10,7 @@ import (
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
+	"narad/engine/internal/skew"
 	"narad/engine/routing"
 	"narad/engine/topicdir"
 	"narad/env"
@@ -19,9 +20,7 @@ import (
 type replicas struct {
 	groups      atomic.Pointer[routing.Groups] // nil until AttachGroups
 	lastCursors atomic.Pointer[HandoverFunc]   // nil until WatchHandovers
-	// The wall and the monotonic clock when the engine started; see Shared.steppedMs.
-	started   env.Wall
-	startedAt env.Instant
+	clock       *skew.Clock
 
 	mu       sync.Mutex // guards byNumber; ordered last
 	byNumber map[int]*replicaGroup
@@ -34,6 +33,14 @@ func (sh *Shared) AttachGroups(g routing.Groups) { sh.replicas.groups.Store(&g) 
 func (sh *Shared) Groups() routing.Groups {
 	if g := sh.replicas.groups.Load(); g != nil {
 		return *g
+	}
+	return nil
+}
+
+// memberSkews is [routing.Groups.Skews], or nil before AttachGroups.
+func (sh *Shared) memberSkews() map[string]int64 {
+	if groups := sh.Groups(); groups != nil {
+		return groups.Skews()
 	}
 	return nil
 }
@@ -58,14 +65,13 @@ func (sh *Shared) group(number int) *replicaGroup {
 // replicaGroup is this node's copy of the partitions of one group, and the state machine of that
 // group's log. It implements [routing.Replica].
 type replicaGroup struct {
-	shared  *Shared
-	number  int
-	applied atomic.Uint64 // the index of the last entry applied
-	waiters atomic.Int32  // tasks that wait for an entry to be applied
-	probes  atomic.Uint64 // the position in members at which Probe continues
-	steps   atomic.Uint64 // see Steps
-	// steppedMs is [Shared.steppedMs] as of the last saveClockStep. It belongs to the group's task.
-	steppedMs int64
+	shared     *Shared
+	number     int
+	applied    atomic.Uint64  // the index of the last entry applied
+	waiters    atomic.Int32   // tasks that wait for an entry to be applied
+	probes     atomic.Uint64  // the position in members at which Probe continues
+	steps      atomic.Uint64  // see Steps
+	clockSteps skew.StepWatch // belongs to the group's task
 
 	mu      sync.Mutex   // guards the fields below; ordered last
 	members []*replica   // see held; copied on write, because callers keep the slice

@@ -11,6 +11,7 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/engine/internal/entry"
+	"narad/engine/internal/skew"
 	"narad/engine/ledger"
 	"narad/engine/private"
 	"narad/engine/routing"
@@ -42,12 +43,9 @@ var errQuorumFull = fmt.Errorf("%w on a node that must store a copy", private.Er
 // tenure is the state that a partition has while this node serves it as the leader. It ends with
 // the Raft term, or earlier if the node steps down.
 type tenure struct {
-	term    routing.Term
-	beganMs int64 // this node's wall clock when the tenure began
-	// inheritedMs is the wall clock reading in the journal that the tenure began with, or 0. This
-	// node's clock was aheadMs ahead of the clock that gave that reading.
-	inheritedMs, aheadMs int64
-	steppedMs            int64 // see [Shared.steppedMs]; as of the beginning
+	term        routing.Term
+	clocks      skew.Conversion
+	inheritedMs int64 // the wall clock reading in the journal that the tenure began with, or 0
 
 	doubted atomic.Bool // a request was held back by inDoubt, so Tick must wake the pump
 
@@ -148,9 +146,9 @@ func (r *replica) lead() error {
 
 	r.followOwnClock(s)
 	t := &tenure{
-		term: term, aheadMs: s.clocks.Journal.AheadMs, beganMs: sh.env.Wall().UnixMilli(),
+		term: term, clocks: s.clocks.Conversion(sh.replicas.clock),
 		next: log.HighWatermark(), stampMs: log.LastMs(), runs: s.journal.Runs(),
-		steppedMs: sh.steppedMs(), mu: sh.env.NewMutex(),
+		mu: sh.env.NewMutex(),
 	}
 	if b := s.journal.Bytes(); b != nil {
 		inherited, _, err := ledger.End{}.Decode(p.identity(), b)
@@ -159,7 +157,7 @@ func (r *replica) lead() error {
 		}
 		t.inheritedMs = inherited.WallMs
 	}
-	shift := t.inheritedShift(s.clocks)
+	shift := t.clocks.Records(term.AheadMs())
 	p.queue.mu.Lock()
 	r.tenure.Store(t)
 	if r.cursors != nil && r.cursorsTerm == term.Number() {
@@ -180,6 +178,15 @@ func (r *replica) lead() error {
 		sh.trackers.wantIfBusy(p)
 	}
 	return nil
+}
+
+// localWallMs converts the wall clock reading in a journal, which may be an earlier leader's, to
+// this node's clock.
+func (r *replica) localWallMs(ms int64) int64 {
+	if t := r.tenure.Load(); t != nil && ms == t.inheritedMs {
+		return t.clocks.Journal(ms)
+	}
+	return ms // this node's own
 }
 
 // StepDown implements [routing.Replica].

@@ -110,7 +110,7 @@ func (r *replica) describeJournal(s *appliedState, nowMs int64) []entry.Entry {
 		return nil
 	}
 	checkpoint := r.entry(entry.Checkpoint, 0)
-	checkpoint.StampMs = nowMs - s.clocks.Journal.AheadMs - clockSlackMs
+	checkpoint.StampMs = s.clocks.JournalClockMs(nowMs)
 	if len(journal) <= r.limit(entry.TargetBytes) {
 		checkpoint.Body = journal
 		return []entry.Entry{checkpoint}

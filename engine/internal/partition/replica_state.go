@@ -7,6 +7,7 @@ import (
 
 	"narad/committer"
 	"narad/engine/event"
+	"narad/engine/internal/skew"
 	"narad/engine/ledger"
 	"narad/engine/topicdir"
 	"narad/env"
@@ -25,7 +26,7 @@ import (
 type appliedState struct {
 	acks    inflight.State
 	journal ledger.Mirror
-	clocks  leaderClocks
+	clocks  skew.Bounds
 	// acksIndex is a Raft index by which the group had reached these acks. It is 0 if they come
 	// from a fill or from the file, because a replay of older entries may then move them back (R4).
 	acksIndex uint64
@@ -239,7 +240,7 @@ func (r *replica) saveFiles(dir vfs.Dir, s *appliedState) error {
 		s.acksChanged = false
 	}
 	if s.clocksChanged {
-		if err := clockFile.Write(dir, topicdir.LeaderClockName, s.clocks); err != nil {
+		if err := skew.File.Write(dir, topicdir.LeaderClockName, s.clocks); err != nil {
 			return err
 		}
 		s.clocksChanged = false

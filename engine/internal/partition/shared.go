@@ -8,6 +8,7 @@ import (
 	"narad/committer"
 	"narad/engine/dispatch"
 	"narad/engine/event"
+	"narad/engine/internal/skew"
 	"narad/engine/internal/space"
 	"narad/engine/internal/task"
 	"narad/engine/routing"
@@ -141,7 +142,7 @@ type Shared struct {
 // NewShared does no I/O and starts no task.
 func NewShared(host Host, o Options) *Shared {
 	sh := &Shared{host: host, opts: o, env: o.Env, root: o.Root, space: o.Space, gate: o.Gate}
-	sh.replicas.started, sh.replicas.startedAt = o.Env.Wall(), o.Env.Now()
+	sh.replicas.clock = skew.NewClock(o.Env, sh.memberSkews)
 	sh.queueStates.byKey = make(map[base.Key]*queueState)
 	budget := openfiles.Divide(o.OpenFiles)
 	sh.bounds = segment.NewFileShare(budget.Bounds)

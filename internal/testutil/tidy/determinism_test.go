@@ -27,6 +27,7 @@ var simulated = []string{
 	"engine/event",
 	"engine/internal/entry",
 	"engine/internal/partition",
+	"engine/internal/skew",
 	"engine/internal/space",
 	"internal/pace",
 	"engine/internal/permit",

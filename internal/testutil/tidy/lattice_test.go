@@ -47,7 +47,8 @@ env < engine/internal/task # it runs any work
 engine/private < engine/internal/space # it counts bytes, whoever writes them
 inflight, engine/dispatch < engine/internal/entry # formats are fuzzed without an engine
 internal/pace, engine/routing < engine/internal/permit # the protocol is tested without partitions or a network
-engine/internal/task, engine/internal/permit, engine/internal/space, engine/internal/entry, engine/routing, engine/topicdir, internal/openfiles < engine/internal/partition # it sees its node only through Host
+engine/age, engine/routing < engine/internal/skew # clocks are compared without partitions
+engine/internal/skew, engine/internal/task, engine/internal/permit, engine/internal/space, engine/internal/entry, engine/routing, engine/topicdir, internal/openfiles < engine/internal/partition # it sees its node only through Host
 engine/internal/partition < engine # it runs inside the simulator: no socket, no simulator, no HTTP
 
 segment < cluster/transport/wire # peer messages are fuzzed without an environment
