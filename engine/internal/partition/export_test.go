@@ -403,7 +403,7 @@ func (s *trackers) DedupLimit() *atomic.Int64 { return &s.dedupLimit }
 func (s *trackers) InRounds() []*tracker      { return s.inRounds() }
 func (s *trackers) Refills() *task.Pool       { return s.refills }
 func (s *trackers) Started() bool             { return s.started }
-func (s *trackers) Timer() *env.Loop          { return s.timer }
+func (s *trackers) Timer() *env.Loop          { return s.timer.loop }
 
 // KeptFindings counts the findings in memory, including those that Status leaves out.
 func (s *Scrubber) KeptFindings() int {

@@ -58,7 +58,7 @@ func (p *Partition) sweepLocked(now env.Instant) inflight.Effect {
 	stalled := false
 	if t := p.queue.tracker; t != nil {
 		p.queue.rouse()
-		stalled = p.shared.trackers.stalls.IsRecent(now)
+		stalled = p.shared.trackers.timer.stalls.IsRecent(now)
 		t.ledger.SetStalled(stalled)
 	}
 	n, effect := p.queue.table.Expire(now)

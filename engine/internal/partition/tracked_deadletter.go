@@ -268,3 +268,20 @@ func (t *tracker) settleDying(offsets []int64, report func(ledger.Entry) event.E
 
 // FlushWait bounds how long a receive or a count waits for messages that are on their way.
 const FlushWait = 100 * time.Millisecond
+
+// forwardInBackground is one turn of forwarding dying messages.
+func (t *tracker) forwardInBackground() {
+	if !t.forwardRetry.due(t) {
+		return
+	}
+	t.forwardBegan.Store(new(t.p.shared.env.Now()))
+	defer t.forwardBegan.Store(nil)
+	more, err := t.forward()
+	t.forwardRetry.note(t, event.OpForward, err)
+	if t.forwardRetry.failing.Load() {
+		t.forwardRetry.postpone(t, ledgerBackoff)
+	}
+	if more {
+		t.forwardJob.Request()
+	}
+}

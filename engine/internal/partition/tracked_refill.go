@@ -217,3 +217,23 @@ func (t *tracker) load(log *segment.Log, r ledger.Refill) error {
 	}
 	return t.p.explainDamage(err)
 }
+
+// refillInBackground is one turn of refilling ahead of the consumers.
+func (t *tracker) refillInBackground() {
+	if t.p.tracker() != t || t.p.RefusedNow() != nil {
+		return
+	}
+	_, err := t.p.Open() // a failed commit may have closed the log
+	more := false
+	if err == nil {
+		more, err = t.refillAhead(false)
+	}
+	if err != nil {
+		_ = t.p.NoteOutcome(err) // records a refusal
+	} else if more {
+		t.refillJob.Request()
+	}
+	if t.needsSpill() {
+		t.spillJob.Request()
+	}
+}
