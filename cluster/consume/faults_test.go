@@ -302,6 +302,19 @@ func TestPinnedRequestWaitsForItsOwnEngine(t *testing.T) {
 	}
 }
 
+// TOK-38: a claim that gets no reply keeps its consumer from a local message for 500 ms at most.
+func TestClaimHasABudget(t *testing.T) {
+	run(t, 2, func(s *stage) {
+		free, freeLocal := s.addMessages(0, 1), s.addMessages(1, 1)
+		c := s.ask(s.b2, long, 10).parked()
+		s.World.Net().ConfigureLink(s.b2.ID, s.b1.ID, delay(time.Second))
+		free(1)
+		s.Sleep(2 * hop)
+		freeLocal(1)
+		s.served(consume.CallBudget+4*hop, c)
+	})
+}
+
 // MOV-15: consumers that parked before a move are served by the new owner.
 func TestParkedConsumersFollowAMove(t *testing.T) {
 	run(t, 1, func(s *stage) {

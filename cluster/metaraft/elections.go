@@ -15,7 +15,7 @@ import (
 // missed more of them shares its history.
 const maxElections = 256
 
-// electionsKey is the key of the elections in voteBucket. Older releases ignore it.
+// electionsKey is the key of the elections in voteBucket.
 var electionsKey = []byte("Elections")
 
 // election describes the no-op entry with which a leader began its term. It outlives the entry, so

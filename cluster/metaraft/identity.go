@@ -188,7 +188,7 @@ func (s *Store) checkFenced(found *recoveryScan) error {
 			return s.fence(reason.Error())
 		}
 		if unsupported != nil && ranUnsupported(found.replica.state, s.config.NodeID) {
-			return fmt.Errorf("%w; this node's data is unchanged", unsupported)
+			return fmt.Errorf("%w; until then, this node can run its former release", unsupported)
 		}
 		if time.Since(began) >= retryFor {
 			return nil

@@ -226,7 +226,6 @@ func TestFileIsStrict(t *testing.T) {
 	for _, c := range []struct{ text, wantMsg string }{
 		{`{"http":{"adr":":1"}}`, "http.adr (from the file narad.json, line 1): unknown key"},
 		{"{\"http\":{\n\n\"max_consume\":1}}", "line 3): unknown key; did you mean http.max_consume_wait?"},
-		{`{"storage":{"consumer_offset_writeout_interval_ms":50}}`, "it was renamed to storage.consumer_offset_tick_interval_ms"},
 		{`{"addr":":1"}`, "addr (from the file narad.json, line 1): unknown key; did you mean http.addr?"},
 		{`{"http":{"addr":":1","addr":":2"}}`, "http.addr is set twice"},
 		{`{"http":{},"http":{}}`, "http is set twice"},

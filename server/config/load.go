@@ -264,9 +264,6 @@ func compact(raw json.RawMessage) string {
 
 // similar returns a "did you mean" hint for an unknown key, or "".
 func (l *loader) similar(key string) string {
-	if key == "storage.consumer_offset_writeout_interval_ms" {
-		return "; it was renamed to storage.consumer_offset_tick_interval_ms"
-	}
 	tail := key[strings.LastIndexByte(key, '.')+1:]
 	for _, s := range settings {
 		inOtherSection := strings.HasSuffix(s.key, "."+tail)

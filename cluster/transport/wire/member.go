@@ -73,7 +73,7 @@ func (m *State) Fields(c *Codec) {
 type StatsRequest struct {
 	Topic      string
 	Partitions []int32
-	// RetentionMs, if positive, also asks what that retention would remove. Older nodes refuse it.
+	// RetentionMs, if positive, also asks what that retention would remove.
 	RetentionMs int64
 }
 
