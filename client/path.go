@@ -3,6 +3,7 @@ package client
 import (
 	"fmt"
 	"net/url"
+	"strconv"
 	"strings"
 )
 
@@ -36,3 +37,24 @@ func checkPath(path string) error {
 	}
 	return nil
 }
+
+// params builds an encoded query string.
+type params struct{ text []byte }
+
+func (p *params) add(name, value string) {
+	if len(p.text) > 0 {
+		p.text = append(p.text, '&')
+	}
+	p.text = append(p.text, name...)
+	p.text = append(p.text, '=')
+	p.text = append(p.text, url.QueryEscape(value)...)
+}
+
+// addInt adds a parameter unless n is nil.
+func (p *params) addInt(name string, n *int) {
+	if n != nil {
+		p.add(name, strconv.Itoa(*n))
+	}
+}
+
+func (p *params) String() string { return string(p.text) }

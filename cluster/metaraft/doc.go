@@ -119,5 +119,6 @@
 //
 // Start with store.go and instance.go: a Store outlives the Raft instances that it starts. Then
 // follow a change through change.go, leader.go and fsm.go. scan.go decides what to do with the
-// files at startup, and join.go, identity.go and replace.go enforce the rules for voters.
+// files at startup, and join.go, identity.go, process.go, fence.go and replace.go enforce the rules
+// for voters.
 package metaraft

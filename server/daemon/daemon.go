@@ -14,20 +14,12 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"math"
 	"net"
-	"net/http"
-	"net/http/pprof"
-	"net/netip"
-	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -38,15 +30,12 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/certs"
-	"narad/internal/record"
-	"narad/internal/statefile"
 	"narad/server"
 	"narad/server/broker"
 	"narad/server/broker/auth"
 	"narad/server/broker/schema"
 	"narad/server/config"
 	"narad/server/declare"
-	"narad/server/internal/httpfront"
 	"narad/server/observe"
 	"narad/server/observe/metrics"
 	"narad/server/sqs"
@@ -276,43 +265,6 @@ func failureOf(ctx context.Context) error {
 	return nil
 }
 
-// statusPage returns the console's URL for a local browser, substituting localhost for a
-// wildcard address.
-func statusPage(scheme, addr string) string {
-	if ap, err := netip.ParseAddrPort(addr); err == nil && ap.Addr().IsUnspecified() {
-		addr = fmt.Sprintf("localhost:%d", ap.Port())
-	}
-	return scheme + "://" + addr + "/status"
-}
-
-// ClientCerts loads the certificate for HTTPS, or returns nil if there is none. Unlike the
-// cluster's, it must be valid: no client could reach the node to find out what is wrong.
-func ClientCerts(h config.HTTP) (*certs.Reloader, error) {
-	if h.TLSCertFile == "" {
-		return nil, nil
-	}
-	r, err := certs.LoadValid(certs.Files{Cert: h.TLSCertFile, Key: h.TLSKeyFile})
-	if err != nil {
-		return nil, fmt.Errorf("cannot serve HTTPS: %w", err)
-	}
-	return r, nil
-}
-
-func (n *daemon) loadClientCerts() (err error) {
-	n.clientCerts, err = ClientCerts(n.config.HTTP)
-	if n.clientCerts != nil {
-		n.watch(n.clientCerts)
-	}
-	return err
-}
-
-// watch reloads certificates until the node stops.
-func (n *daemon) watch(r *certs.Reloader) {
-	ctx, stop := context.WithCancel(context.Background())
-	go r.Watch(ctx, n.logger)
-	n.onStop(stop)
-}
-
 // serveStartup starts serving health checks while the node recovers.
 func (n *daemon) serveStartup() error {
 	n.startup = newStartupServer(n.listeners.main, n.clientCerts, n.config.HTTP.MaxHeaderBytes,
@@ -360,20 +312,6 @@ func (n *daemon) openObserver() (err error) {
 		return err
 	}
 	n.onClose("some traces were not exported", n.observer.Close)
-	return nil
-}
-
-// checkFormat refuses a data directory that a newer release has used. The metastore and the engine
-// check that too, but the reserve file is released before they open.
-func (n *daemon) checkFormat() error {
-	root, err := vfs.OS{}.OpenRoot(n.config.Storage.DataDir, false)
-	if err != nil {
-		return nil // the directory is new, or else openMetastore reports the problem
-	}
-	defer root.Close()
-	if err := statefile.CheckFormat(root); err != nil {
-		return n.openError(err)
-	}
 	return nil
 }
 
@@ -494,149 +432,6 @@ func (n *daemon) closeAll() (err error) {
 	return err
 }
 
-var levels = map[string]record.Level{
-	"fastest": record.LevelFastest, "default": record.LevelDefault,
-	"better": record.LevelBetter, "best": record.LevelBest,
-}
-
-var codecs = map[string]record.Codec{"none": record.CodecNone, "zstd": record.CodecZstd}
-
-// engineOptions returns the engine's options from the configuration.
-func (n *daemon) engineOptions() engine.Options {
-	s := n.config.Storage
-	o := engine.Options{
-		Env:                   n.host.Env,
-		CommitInterval:        s.CommitInterval,
-		TickInterval:          s.TickInterval,
-		WALPreallocate:        s.WALPrealloc,
-		MinFreeBytes:          s.MinFree,
-		Stalled:               n.watchdog.stalled.Load,
-		IdleAfter:             orNever(s.IdleEviction),
-		ColdRetentionInterval: orNever(s.ColdWalk),
-		ScrubInterval:         orNever(s.ScrubInterval),
-		ScrubBytesPerSecond:   s.ScrubRate,
-		CompressionLevel:      levels[s.CompressionLevel],
-		DispatchBytes:         n.memory.dispatch,
-		CacheBytes:            n.memory.cache,
-		LedgerEntries:         cmp.Or(s.LedgerEntries, n.memory.ledger),
-		DedupEntries:          n.memory.dedup,
-		Codec:                 codecs[s.Codec],
-		Listener:              n.observer.Listen,
-		Coarse:                n.observer.Coarse(),
-		Counters:              n.observer.Counters(),
-		SharedReads:           true,
-	}
-	o.Metastore = n.meta
-	return o
-}
-
-// orNever converts an interval for the engine: 0 means "never" in the configuration, but "default"
-// in the engine's options.
-func orNever(d time.Duration) time.Duration {
-	const never = 100 * 365 * 24 * time.Hour
-	if d == 0 {
-		return never
-	}
-	return d
-}
-
-// brokerOptions returns the limits and the observers that all fronts share.
-func (n *daemon) brokerOptions() broker.Options {
-	h := n.config.HTTP
-	connections := min(h.MaxConnections, cmp.Or(n.memory.connections, h.MaxConnections))
-	return broker.Options{
-		Topics:                 topicDefaults(n.config),
-		MaxConsumesPerIdentity: orNegative(h.MaxConsumes),
-		MaxProducesPerIdentity: orNegative(h.MaxProduces),
-		MaxBatchBodyBytes:      orNegative(h.MaxBatchBytes),
-		MemoryBytes:            n.memory.bodies,
-		MaxConnections:         orUnlimited(connections),
-		OpenFiles:              vfs.OS{}.OpenFileLimit,
-		Observer:               n.observer.Metrics,
-		Logger:                 n.logger,
-	}
-}
-
-func topicDefaults(c *config.Loaded) broker.TopicDefaults {
-	t := c.Topic
-	return broker.TopicDefaults{
-		Partitions:    t.DefaultPartitions,
-		MaxPartitions: t.MaxPartitions,
-		RetentionMs:   orNegative(t.DefaultRetentionMs),
-		Visibility:    time.Duration(t.DefaultVisibilityMs) * time.Millisecond,
-		MaxInFlight:   t.DefaultMaxInFlight,
-		MaxAckedAhead: t.DefaultMaxAckedAhead,
-		MaxSizeBytes:  t.DefaultMaxSizeBytes,
-	}
-}
-
-// serverOptions returns the HTTP server's options.
-func (n *daemon) serverOptions() server.Options {
-	h := n.config.HTTP
-	return server.Options{
-		MaxConsumeWait: h.ConsumeWait(),
-		NodeID:         n.config.Cluster.NodeID,
-		NodeAddr:       n.config.Cluster.Addr,
-		MaxHeaderBytes: h.MaxHeaderBytes,
-		TLS:            n.clientCerts,
-		TrustedProxies: h.Proxies(),
-		AllowedHosts:   n.config.OwnHosts(),
-		MetricsUsers:   h.MetricsUsers,
-		NoDirect:       !h.Direct,
-		ReadTimeout:    h.ReadTimeout,
-		WriteTimeout:   h.WriteTimeout,
-		IdleTimeout:    h.IdleTimeout,
-		Grace:          h.ShutdownGrace,
-		Metrics:        n.observer.Metrics.Handler(),
-		MetricsOpen:    h.MetricsOpen,
-		MetricsAway:    h.MetricsAddr != "",
-		QueueReplicas:  n.config.SQS.Replicas,
-		OneCopy:        n.config.OneCopy,
-		Ready:          n.awaitsDeclared,
-		StatusPage:     n.observer.Console.ServeStatus,
-	}
-}
-
-// sqsOptions returns the options of the SQS listener.
-func (n *daemon) sqsOptions() sqs.Options {
-	h := n.config.HTTP
-	return sqs.Options{
-		Listener: httpfront.Options{
-			TLS:            n.clientCerts,
-			TrustedProxies: h.Proxies(),
-			MaxHeaderBytes: h.MaxHeaderBytes,
-			ReadTimeout:    h.ReadTimeout,
-			WriteTimeout:   h.WriteTimeout,
-			IdleTimeout:    h.IdleTimeout,
-			Grace:          h.ShutdownGrace,
-		},
-		NoDirect:     !h.Direct,
-		AllowedHosts: n.config.OwnHosts(),
-		PublicURL:    n.config.SQS.PublicURL,
-		Replicas:     n.config.SQS.Replicas,
-
-		EncryptedVolumes: n.config.SQS.EncryptedVolumes,
-		Development:      n.config.Development,
-	}
-}
-
-// orNegative converts a limit for the server: "no limit" is 0 in the configuration, but negative in
-// the server's options.
-func orNegative[T int | int64](limit T) T {
-	if limit == 0 {
-		return -1
-	}
-	return limit
-}
-
-// orUnlimited converts a limit, where 0 means "no limit", to a very large number.
-func orUnlimited(limit int) int {
-	if limit == 0 {
-		return math.MaxInt32
-	}
-	return limit
-}
-
 // authQueued returns the number of logins awaiting verification.
 func (n *daemon) authQueued() int {
 	if n.users == nil {
@@ -680,106 +475,4 @@ func (n *daemon) raftStatus() metrics.RaftStatus {
 		SnapshotCount:    s.Snapshots,
 		SnapshotSeconds:  s.SnapshotDurations.Seconds(),
 	}
-}
-
-// serveSide serves h on an auxiliary listener until the node stops. It does nothing if ln is nil.
-func (n *daemon) serveSide(name string, ln net.Listener, h http.Handler) {
-	if ln == nil {
-		return
-	}
-	n.logger.Info("listening", "listener", name, "addr", ln.Addr().String())
-	web := &http.Server{
-		Handler: h, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute,
-		ErrorLog: slog.NewLogLogger(n.logger.Handler(), slog.LevelDebug),
-	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if err := web.Serve(n.broker.LimitAuxiliary(ln)); !errors.Is(err, http.ErrServerClosed) {
-			n.logger.Error("listener failed", "addr", ln.Addr().String(), "error", err)
-		}
-	}()
-	n.onStop(func() {
-		web.Close()
-		<-done
-	})
-}
-
-// profiler returns the pprof handler.
-func profiler() http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("/debug/pprof/", pprof.Index)
-	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	return mux
-}
-
-// listen binds all of the node's listeners.
-func (n *daemon) listen() (err error) {
-	forPeers := n.config.Cluster.Addr
-	if n.config.Cluster.SingleNode() {
-		forPeers = ""
-	}
-	for _, l := range []struct {
-		addr string
-		into *net.Listener
-	}{
-		{n.config.HTTP.Addr, &n.listeners.main},
-		{n.config.SQS.Addr, &n.listeners.sqs},
-		{forPeers, &n.listeners.peers},
-		{n.config.HTTP.MetricsAddr, &n.listeners.metrics},
-		{n.config.HTTP.PprofAddr, &n.listeners.pprof},
-	} {
-		if l.addr == "" {
-			continue
-		}
-		ln, err := n.host.Listen(l.addr)
-		if errors.Is(err, syscall.EADDRINUSE) {
-			return fmt.Errorf("the address %s is in use by another process", l.addr)
-		}
-		if err != nil {
-			return fmt.Errorf("cannot listen: %w", err)
-		}
-		*l.into = ln
-		// Usually the HTTP server has closed the listener already, so ignore the error.
-		n.onStop(func() { ln.Close() })
-	}
-	return nil
-}
-
-// openError explains a failure to open the data directory, showing the path as the user wrote it.
-func (n *daemon) openError(err error) error {
-	at, hasPath := errors.AsType[*fs.PathError](err)
-	atDataDir := hasPath && filepath.Clean(at.Path) == filepath.Clean(n.config.Storage.DataDir)
-	notWritable := errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)
-	switch {
-	case errors.Is(err, context.Canceled):
-		return err
-	case errors.Is(err, vfs.ErrLocked):
-		return fmt.Errorf("the data directory %s is in use by another narad process", n.displayDir)
-	case atDataDir && notWritable:
-		return fmt.Errorf("cannot write to the data directory %s: %w%s",
-			n.displayDir, at.Err, n.ownerAdvice(err))
-	case errors.Is(err, syscall.ENOTDIR):
-		return fmt.Errorf("the data directory %s, or one of its parents, is not a directory",
-			n.displayDir)
-	}
-
-	text := strings.ReplaceAll(err.Error(), n.config.Storage.DataDir, n.displayDir)
-	return fmt.Errorf("cannot open the data directory %s: %s%s", n.displayDir, text, n.ownerAdvice(err))
-}
-
-// ownerAdvice returns the remedy for a denied access to the data directory, or "" for other errors.
-// It gives numeric IDs, because a container's user has no name on the host.
-func (n *daemon) ownerAdvice(err error) string {
-	if !errors.Is(err, fs.ErrPermission) || os.Geteuid() < 0 { // Windows has no user IDs
-		return ""
-	}
-	create := ""
-	if _, err := os.Stat(n.config.Storage.DataDir); errors.Is(err, fs.ErrNotExist) {
-		create = "create it and "
-	}
-	return fmt.Sprintf("; the server's user must own it: %srun \"chown -R %d:%d %s\", or for a "+
-		"container the same on the host's directory", create, os.Geteuid(), os.Getegid(), n.displayDir)
 }

@@ -21,25 +21,6 @@ import (
 	"narad/server/observe/metrics"
 )
 
-// PeerCerts loads the certificate for the cluster port, or returns nil if there is none.
-func PeerCerts(c *config.Loaded) (*certs.Reloader, error) {
-	s := c.Security
-	if s.TLSCertFile == "" || c.Cluster.SingleNode() {
-		return nil, nil
-	}
-	r, err := certs.Load(certs.Files{Cert: s.TLSCertFile, Key: s.TLSKeyFile, CA: s.TLSCAFile})
-	if err != nil || !s.TLSOptional {
-		return r, err
-	}
-	// Peers without certificates would accept a bad one. A rolling restart would then go on until
-	// the last of them is gone, and no two nodes can connect.
-	if err := r.Current().VerifyOwn(); err != nil {
-		return nil, fmt.Errorf("nodes that trust %s would refuse the certificate %s: %w",
-			s.TLSCAFile, s.TLSCertFile, err)
-	}
-	return r, nil
-}
-
 // openPort starts serving the cluster port. A single node has none.
 func (n *daemon) openPort() (err error) {
 	if n.config.Cluster.SingleNode() {
