@@ -330,35 +330,15 @@ func writeFileWith(path string, write func(io.Writer) error) error {
 func (f *checkFlags) judge(out io.Writer, h *history.History, result *history.Verdict) (verdict, error) {
 	v := verdict{what: describeHistory(h)}
 	hintAtSeveralNodes(h, result.Violations)
-	explainViolations(out, result.Violations)
-	fmt.Fprint(out, result.Tally.String())
-
-	var rules []string
-	for _, broken := range result.Violations {
-		rules = append(rules, broken.Rule)
+	again := "narad-sim check " + report.ShellQuote(f.file)
+	if f.report == "" {
+		again += " --report failure.html"
 	}
-	if len(rules) > 0 {
-		again := "narad-sim check " + report.ShellQuote(f.file)
-		if f.report == "" {
-			again += " --report failure.html"
-		}
-		v.fail(again, tally(rules, "place")...)
-	} else if why := result.Inconclusive(); why != "" {
+	if why := result.Inconclusive(); why != "" && len(result.Violations) == 0 {
 		v.fail("", "the history proves nothing: "+why)
 	}
-	if result.Undecided > 0 {
-		v.fail("", english.Plural(result.Undecided, "history check", "")+" timed out")
-	}
-
-	if f.report == "" {
-		return v, nil
-	}
-	page := historyPage{What: v.what, Failures: v.failures, Verdict: result}
-	if err := writeFileWith(f.report, page.write); err != nil {
-		return v, err
-	}
-	fmt.Fprintln(out, "wrote", f.report)
-	return v, nil
+	err := historyPage{Command: "check", Verdict: result}.judge(out, &v, again, f.report)
+	return v, err
 }
 
 // describeHistory does not count moves as faults, because the recorder adds one for each partition
@@ -395,7 +375,11 @@ func hintAtSeveralNodes(h *history.History, all []*history.Violation) {
 // rule for many messages in the same way.
 func explainViolations(out io.Writer, all []*history.Violation) {
 	for _, v := range firstOfEachRule(all) {
-		fmt.Fprintf(out, "%v\n%shint: %s\n\n", v, v.Story(), v.Hint)
+		fmt.Fprintf(out, "%v\n%s", v, v.Story())
+		if v.Hint != "" {
+			fmt.Fprintln(out, "hint:", v.Hint)
+		}
+		fmt.Fprintln(out)
 	}
 }
 

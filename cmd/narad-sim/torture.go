@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/pflag"
 
 	"narad/internal/testutil/testcluster"
@@ -44,7 +45,7 @@ func (f *tortureFlags) register(set *pflag.FlagSet) {
 	set.BoolVar(&c.Stops, "stops", true, "end every third run with SIGTERM, under load")
 	set.BoolVar(&c.FaultyDisk, "disk", false, "inject I/O errors and full disks (needs /dev/fuse and root)")
 	set.Uint64Var(&c.Seed, "seed", 0,
-		"seed for the clients and the fault schedule; timing stays random (default: from the clock)")
+		"seed for the faults; the clients and the timing stay random (default: from the clock)")
 	set.StringVar(&c.Binary, "binary", "",
 		"narad binary to test (default: build it, or without the source, the one beside this program)")
 	set.StringVar(&c.Dir, "dir", "",
@@ -119,7 +120,7 @@ func (f *tortureFlags) run() int {
 	r, err := torture.Run(ctx, f.config)
 	bar.clear()
 
-	v := f.verdict(r, err)
+	v, reportErr := f.verdict(r, err)
 	v.took = time.Since(start)
 	v.interrupted = ctx.Err() != nil
 	if len(v.failures) == 0 {
@@ -131,8 +132,8 @@ func (f *tortureFlags) run() int {
 			cannotTorture(err) // the verdict stands without it
 		}
 	}
-	if err := f.writeReport(r); err != nil {
-		return cannotTorture(err)
+	if reportErr != nil {
+		return cannotTorture(reportErr)
 	}
 	return v.write(os.Stdout)
 }
@@ -209,35 +210,27 @@ func releasedServer() (string, error) {
 	return path, nil
 }
 
-// verdict prints the statistics and returns the verdict.
-func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
+// verdict prints the results, writes the report, and returns the verdict. runErr is that of the run.
+func (f *tortureFlags) verdict(r *torture.Report, runErr error) (verdict, error) {
 	v := verdict{
 		what:   "torture",
 		next:   command("torture " + strings.Join(f.again, " ")),
 		missed: f.mutant != "", // unless there are failures, which take precedence
 	}
-	if err != nil {
-		v.failures = []string{err.Error()}
-		return v
+	if runErr != nil {
+		v.failures = []string{runErr.Error()}
+		return v, nil
 	}
 
-	fmt.Print(r.Text())
-	v.what = fmt.Sprintf("%d of %d server runs", r.Kills+r.Stops, f.config.Kills)
+	v.what = english.Plural(r.Kills+r.Stops, "server run", "")
 	if f.config.Nodes > 1 {
 		v.what = fmt.Sprintf("%d kills, %d stops and %d network partitions on %d nodes",
 			r.Kills, r.Stops, r.Cuts, f.config.Nodes)
 	}
-
-	var kinds []string
-	for _, text := range r.Violations {
-		rule, _, _ := strings.Cut(text, ":")
-		kinds = append(kinds, shorten(rule, 60))
-	}
-	v.failures = tally(kinds, "place")
-	if r.Undecided > 0 {
-		v.failures = append(v.failures, fmt.Sprintf("%d history checks timed out", r.Undecided))
-	}
-	return v
+	fmt.Print(r.Table())
+	page := historyPage{Command: "torture", Figures: r.Table(), Verdict: r.Verdict}
+	err := page.judge(os.Stdout, &v, "", f.report)
+	return v, err
 }
 
 // saveHistory keeps a failed run's history beside its data, for narad-sim check.
@@ -251,12 +244,4 @@ func (f *tortureFlags) saveHistory(r *torture.Report) error {
 	}
 	fmt.Printf("history kept in %s\n", path)
 	return nil
-}
-
-// writeReport writes the HTML report, if one was requested and r is not nil.
-func (f *tortureFlags) writeReport(r *torture.Report) error {
-	if f.report == "" || r == nil {
-		return nil
-	}
-	return writeFileWith(f.report, r.HTML)
 }

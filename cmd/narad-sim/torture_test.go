@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testsize"
+	"narad/sim/history"
 	"narad/sim/torture"
 )
 
@@ -62,19 +63,25 @@ func TestTortureLeavesTheDataInItsDirectoryAlone(t *testing.T) {
 // The verdict and the HTML report list the violations.
 func TestTortureVerdict(t *testing.T) {
 	f := tortureFlags{report: filepath.Join(t.TempDir(), "report.html")}
-	require.Empty(t, f.verdict(&torture.Report{}, nil).failures)
-	lost := &torture.Report{Violations: []string{"INV-02: <lost>", "INV-02: x", "INV-06: y"}, Undecided: 2}
-	require.Equal(t, []string{"INV-02 in 2 places", "INV-06 in 1 place", "2 history checks timed out"}, f.verdict(lost, nil).failures)
-	require.Equal(t, []string{os.ErrClosed.Error()}, f.verdict(nil, os.ErrClosed).failures)
-
-	require.NoError(t, f.writeReport(nil))
+	failures := func(r *torture.Report, runErr error) []string {
+		v, err := f.verdict(r, runErr)
+		require.NoError(t, err)
+		return v.failures
+	}
+	require.Equal(t, []string{os.ErrClosed.Error()}, failures(nil, os.ErrClosed))
 	require.NoFileExists(t, f.report)
-	require.NoError(t, f.writeReport(lost))
+	require.Empty(t, failures(&torture.Report{Verdict: &history.Verdict{}}, nil))
+
+	lost := &torture.Report{Verdict: &history.Verdict{Undecided: 2, Violations: []*history.Violation{
+		{Rule: "INV-02", Text: "<lost>"}, {Rule: "INV-02"}, {Rule: "INV-06"},
+	}}}
+	require.Equal(t, []string{"INV-02 in 2 places", "INV-06 in 1 place", "2 history checks timed out"}, failures(lost, nil))
 	page, err := os.ReadFile(f.report)
 	require.NoError(t, err)
 	require.Contains(t, string(page), "INV-02: &lt;lost&gt;")
 	f.report = filepath.Join(f.report, "x")
-	require.Error(t, f.writeReport(lost))
+	_, err = f.verdict(lost, nil)
+	require.Error(t, err)
 }
 
 // Torture catches three server mutants: recovery that ignores acks ahead of a gap, acks that

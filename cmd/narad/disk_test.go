@@ -39,7 +39,6 @@ func TestDiskFails(t *testing.T) {
 	})
 	require.NoError(t, err)
 	t.Log("\n" + v.Text())
-	require.Empty(t, v.Violations[:min(len(v.Violations), 20)])
 	require.True(t, v.Passed())
 }
 

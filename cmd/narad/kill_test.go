@@ -41,9 +41,8 @@ func TestKill(t *testing.T) {
 	})
 	require.NoError(t, err)
 	t.Log("\n" + v.Text())
-	require.Empty(t, v.Violations[:min(len(v.Violations), 20)])
 	require.True(t, v.Passed())
-	require.Greater(t, v.Produced.OK, 20*kills, "too little load for a meaningful test")
+	require.Greater(t, v.Accepted, 20*kills, "too little load for a meaningful test")
 }
 
 // A crash loses only leases. After the restart, leased messages are redelivered without waiting for

@@ -31,7 +31,7 @@ func suite(t *testing.T, c torture.Config) *torture.Report {
 // CHK-01, Q-54: without faults, each message is delivered exactly once.
 func TestSuiteNothingBroken(t *testing.T) {
 	v := suite(t, torture.Config{Plan: torture.Calm})
-	require.Equal(t, v.Produced.OK-v.Tracked.Repeats.Min, v.Deliveries)
+	require.Equal(t, v.Accepted, v.Deliveries)
 }
 
 // CHK-02, FAIL-30, FAIL-31: a rolling restart under load redelivers no acked message. It ends the
@@ -66,9 +66,9 @@ func TestSuitePoison(t *testing.T) {
 	// A healthy message dies only if three of its leases expire, so they are long.
 	v := suite(t, torture.Config{Plan: torture.Churn, Kills: 1, Tracked: 2, Prompt: true, Visibility: 5 * time.Second})
 	require.Equal(t, 3, v.Kills)
-	require.Positive(t, v.Tracked.Poison)
-	require.Equal(t, v.Tracked.Poison, v.Tracked.DeadPoison)
-	require.Zero(t, v.Tracked.DeadOthers)
+	require.Positive(t, v.Poison)
+	require.Equal(t, v.Poison, v.DeadPoison)
+	require.Zero(t, v.DeadOthers)
 }
 
 // RTY-08, RTY-09: workers are redeployed in mid-job while each node in turn is frozen for longer

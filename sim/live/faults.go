@@ -14,6 +14,7 @@ import (
 	"narad/client"
 	"narad/cluster/health"
 	"narad/sim/history"
+	"narad/sim/traffic"
 )
 
 // Fault is a shell command that does something to the deployment, and also undoes whatever will not
@@ -93,14 +94,14 @@ func joinKinds(kinds []history.FaultKind, separator string) string {
 func (r *recording) injectFaults(ctx context.Context) error {
 	end := r.now() + r.Duration
 	for i := 0; len(r.Faults) > 0 && (i < len(r.Faults) || r.now()+r.Interval < end); i++ {
-		if !sleep(ctx, r.Interval) {
+		if !traffic.Sleep(ctx, r.Interval) {
 			return nil
 		}
 		if err := r.inject(i+1, r.Faults[i%len(r.Faults)]); err != nil {
 			return err
 		}
 	}
-	sleep(ctx, end-r.now())
+	traffic.Sleep(ctx, end-r.now())
 	return nil
 }
 
@@ -112,10 +113,8 @@ func (r *recording) inject(number int, f Fault) error {
 
 	start, end := r.now(), history.Never
 	defer func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.progress.Faults++
-		r.history.Faults = append(r.history.Faults, f.records(r.history.Nodes, start, end)...)
+		r.faults.Add(1)
+		r.traffic.Declare(f.records(r.nodes, start, end)...)
 	}()
 	if err := runCommand(f.Command, r.Timeout); err != nil {
 		return fmt.Errorf("the command of %s %w", name, err)
@@ -193,7 +192,7 @@ func (r *recording) awaitHealth(ctx context.Context) (since time.Duration, err e
 				nextNote = r.now() + patience
 			}
 		}
-		if !sleep(ctx, pollInterval) {
+		if !traffic.Sleep(ctx, pollInterval) {
 			return 0, ctx.Err()
 		}
 	}

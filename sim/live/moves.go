@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"narad/sim/history"
+	"narad/sim/traffic"
 )
 
 // Narad moves partitions by itself. In particular, a node that is back after a fault gets its
@@ -36,15 +37,15 @@ type sighting struct {
 }
 
 // watchOwners takes the first look at the owners.
-func (r *recording) watchOwners(t *topic) *ownerWatch {
-	w := &ownerWatch{recording: r, topic: t.name, seen: map[int]sighting{}}
+func (r *recording) watchOwners(topic string) *ownerWatch {
+	w := &ownerWatch{recording: r, topic: topic, seen: map[int]sighting{}}
 	w.look()
 	return w
 }
 
 // follow keeps looking until ctx ends.
 func (w *ownerWatch) follow(ctx context.Context) {
-	for w.history.Nodes > 1 && sleep(ctx, ownerPollInterval) {
+	for w.nodes > 1 && traffic.Sleep(ctx, ownerPollInterval) {
 		w.look()
 	}
 }
@@ -55,13 +56,11 @@ func (w *ownerWatch) look() {
 	if err != nil {
 		return // the next look covers this time too
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	for _, p := range t.PartitionStats {
 		last, known := w.seen[p.Index]
 		w.seen[p.Index] = sighting{p.Owner, start}
 		if known && last.owner != p.Owner {
-			w.history.Faults = append(w.history.Faults, history.Fault{
+			w.traffic.Declare(history.Fault{
 				Kind: history.Move, Start: max(last.since-handoverTime, 0), End: w.now(),
 				Partitions: []history.Partition{{Topic: w.topic, Index: p.Index}},
 			})

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"github.com/dustin/go-humanize/english"
 
 	"narad/client"
 	"narad/sim/history"
+	"narad/sim/traffic"
 )
 
 // Config describes a recording. Only Kinds, Replicas, Faults and the callbacks may be left out.
@@ -53,25 +52,14 @@ type Progress struct {
 // recording is the state of one call of Record.
 type recording struct {
 	Config
-	started time.Time
-	admin   *client.Client // knows all nodes, and retries
-	nodes   []node
-	topics  []*topic // those that may exist, in the order of their creation
+	traffic *traffic.Traffic
+	admin   *client.Client   // knows all nodes, and retries
+	clients []*client.Client // one for each of Servers
+	nodes   int
+	topics  []string     // those that may exist, in the order of their creation
+	faults  atomic.Int64 // injected so far
 
 	reporting sync.Mutex // serializes the callbacks
-
-	mu       sync.Mutex // guards the fields below
-	history  history.History
-	progress Progress
-	batches  int
-	// lastDelivery is when a consumer last got a message, from any topic.
-	lastDelivery time.Duration
-}
-
-// node is a client for one server. It does not retry, because each attempt is a call of its own.
-type node struct {
-	url string
-	*client.Client
 }
 
 // requestTimeout is how long a client waits for a node that is frozen or cut off. It exceeds the
@@ -84,14 +72,17 @@ const requestTimeout = 10 * time.Second
 // If the load has begun, Record returns the history even with an error. That history is valid, but
 // may lack the drain. The topics are deleted in any case, or else the error names them.
 func Record(ctx context.Context, c Config) (_ *history.History, err error) {
-	r := &recording{Config: c, started: time.Now(), history: history.History{Header: c.Header}}
+	load := traffic.Config{RetryBackoff: 200 * time.Millisecond, Poison: 25, Batches: true}
+	r := &recording{Config: c, traffic: traffic.New(load)}
 	defer r.disconnect()
 	if err := r.connect(); err != nil {
 		return nil, err
 	}
-	if r.history.Nodes, err = r.checkHealth(ctx); err != nil {
+	if r.nodes, err = r.checkHealth(ctx); err != nil {
 		return nil, err
 	}
+	r.Header.Nodes = r.nodes
+	r.traffic.SetHeader(r.Header)
 	defer func() { err = errors.Join(err, r.deleteTopics()) }()
 	if err := r.createTopics(ctx); err != nil {
 		return nil, err
@@ -99,7 +90,8 @@ func Record(ctx context.Context, c Config) (_ *history.History, err error) {
 	if _, err := r.awaitHealth(ctx); err != nil { // for the replicas to be filled
 		return nil, fmt.Errorf("after the topics were created: %w", err)
 	}
-	return &r.history, r.run(ctx)
+	err = r.run(ctx)
+	return r.traffic.History(), err
 }
 
 func (r *recording) connect() (err error) {
@@ -109,13 +101,15 @@ func (r *recording) connect() (err error) {
 		return err
 	}
 	o.Attempts = 1
+	var nodes []traffic.Node
 	for _, url := range r.Servers {
 		c, err := client.New(url, o)
 		if err != nil {
 			return err
 		}
-		r.nodes = append(r.nodes, node{url, c})
+		r.clients, nodes = append(r.clients, c), append(nodes, traffic.Node{Name: url, Client: c})
 	}
+	r.traffic.SetNodes(nodes...)
 	return nil
 }
 
@@ -123,111 +117,50 @@ func (r *recording) disconnect() {
 	if r.admin != nil {
 		r.admin.Close()
 	}
-	for _, n := range r.nodes {
-		n.Close()
+	for _, c := range r.clients {
+		c.Close()
 	}
 }
 
 // run applies the load and the faults, and drains the topics.
 func (r *recording) run(ctx context.Context) error {
-	// These contexts only end loops. They cancel no request, whose outcome would then be unknown.
 	running, stop := context.WithCancel(context.Background())
-	loading, stopLoad := context.WithCancel(running)
-	var producers, others sync.WaitGroup
-	defer others.Wait()
+	var watchers sync.WaitGroup
+	defer watchers.Wait()
 	defer stop()
-
-	others.Go(func() { r.reportProgress(running) })
-	for _, t := range r.topics {
-		owners := r.watchOwners(t)
-		others.Go(func() { owners.follow(running) })
-		for range t.producers() {
-			producers.Go(func() { r.produce(loading, t) })
-		}
-		for range t.consumers() {
-			c := &consumer{recording: r, topic: t, loading: loading}
-			others.Go(func() { c.run(running) })
-		}
+	watchers.Go(func() { r.reportProgress(running) })
+	for _, name := range r.topics {
+		owners := r.watchOwners(name)
+		watchers.Go(func() { owners.follow(running) })
 	}
 
-	err := r.injectFaults(ctx)
-	stopLoad()
-	producers.Wait()
-	if err != nil { // a node may still be down, so a missing message would prove nothing
+	// After an error a node may still be down, so a missing message would prove nothing.
+	if err := r.traffic.Load(func() error { return r.injectFaults(ctx) }); err != nil {
 		return err
 	}
-	return r.drain()
-}
-
-const (
-	// quietTime is how long the topics must deliver nothing to count as drained. It exceeds every
-	// lease, delay and backoff.
-	quietTime = visibility + 2*time.Second
-	// lossTime replaces it if messages are missing. A delayed message can be late by several
-	// seconds after a fault, and a lease whose response was lost can last 10 s (RTY-16).
-	lossTime = visibility + 12*time.Second
-)
-
-// drain waits until the consumers, which now ack everything, have emptied the topics.
-func (r *recording) drain() error {
 	if _, err := r.checkHealth(context.Background()); err != nil {
 		if _, err := r.awaitHealth(context.Background()); err != nil {
 			return fmt.Errorf("cannot drain, although no fault is under way: %w", err)
 		}
 	}
 	r.note("draining")
-	start := r.now()
+	return r.traffic.Drain(r.awaitDrained)
+}
+
+func (r *recording) awaitDrained() error {
 	// The backlog is at most what was produced, and consumers are faster than producers.
-	deadline := start + r.Duration + r.Timeout + lossTime
-	if err := r.awaitQuiet(start, quietTime, deadline); err != nil {
+	if err := r.traffic.AwaitDrained(r.Duration + r.Timeout); err != nil {
 		return err
 	}
-	if n := r.missing(); n > 0 {
-		r.note("waiting for %s", english.Plural(n, "missing message", ""))
-		if err := r.awaitQuiet(start, lossTime, deadline); err != nil {
-			return err
-		}
+	if n := r.traffic.Missing(); n > 0 {
 		if _, err := r.checkHealth(context.Background()); err != nil {
 			return fmt.Errorf("%d messages are missing, but may yet arrive: %w", n, err)
 		}
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, t := range r.topics {
-		r.history.Calls = append(r.history.Calls, history.Call{
-			Op: history.Drained, Start: start, End: r.now(), Outcome: history.OK, Topic: t.name,
-		})
-	}
 	return nil
 }
 
-// missing counts the messages that would be lost if the drain ended now.
-func (r *recording) missing() int {
-	r.mu.Lock()
-	h := r.history // calls are only appended, so the consumers can go on meanwhile
-	r.mu.Unlock()
-	return len(h.Missing(r.now()))
-}
-
-// awaitQuiet waits until each topic has been found empty, at a time when no topic had delivered
-// anything for the given duration. Consumes that fail do not count, as they prove nothing.
-func (r *recording) awaitQuiet(start, quiet, deadline time.Duration) error {
-	for ; ; time.Sleep(pollInterval) {
-		r.mu.Lock()
-		since := max(start, r.lastDelivery)
-		i := slices.IndexFunc(r.topics, func(t *topic) bool { return t.lastEmpty < since+quiet })
-		r.mu.Unlock()
-		if i < 0 {
-			return nil
-		}
-		if r.now() > deadline {
-			return fmt.Errorf("the topics are not drained after %v: messages keep arriving, "+
-				"or consumes of %s fail", (deadline - start).Round(time.Second), r.topics[i].name)
-		}
-	}
-}
-
-func (r *recording) now() time.Duration { return time.Since(r.started) }
+func (r *recording) now() time.Duration { return r.traffic.Now() }
 
 func (r *recording) note(format string, args ...any) {
 	if r.Note != nil {
@@ -238,23 +171,11 @@ func (r *recording) note(format string, args ...any) {
 }
 
 func (r *recording) reportProgress(ctx context.Context) {
-	for start := r.now(); r.Progress != nil && sleep(ctx, time.Second); {
-		r.mu.Lock()
-		p := r.progress
-		r.mu.Unlock()
-		p.Elapsed = r.now() - start
+	for start := r.now(); r.Progress != nil && traffic.Sleep(ctx, time.Second); {
+		n := r.traffic.Counts()
+		p := Progress{r.now() - start, n.Accepted, n.Acked, int(r.faults.Load())}
 		r.reporting.Lock()
 		r.Progress(p)
 		r.reporting.Unlock()
-	}
-}
-
-// sleep reports whether d has passed before ctx was cancelled.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -158,7 +158,7 @@ func (r *run) hangAndCrash(s step) {
 	}
 	time.Sleep(100 * time.Millisecond)
 	h := p.host
-	defer r.end(r.begin("freeze", m, lostCommits))
+	defer r.end(r.begin("freeze", m))
 	r.net.change(func() { h.frozen.Store(true) })
 	time.Sleep(time.Second + s.For/4)
 	r.bounce(m, r.sigkill, func() { r.net.thaw(h) })
@@ -183,7 +183,7 @@ func (r *run) slowSurvivors(s step) {
 	m := r.victim(s)
 	others := slices.DeleteFunc(r.members(), func(o *machine) bool { return o == m })
 	r.bounce(m, r.terminate, func() {
-		defer r.end(r.begin("slow-survivors", m, 0))
+		defer r.end(r.begin("slow-survivors", m))
 		for range 2 {
 			time.Sleep(time.Second)
 			heal := r.cutOff(r.app.producer, others)

@@ -25,7 +25,7 @@ import (
 	"narad/server/config"
 	"narad/server/daemon"
 	"narad/sim/disk"
-	"narad/sim/torture"
+	"narad/sim/history"
 )
 
 const (
@@ -61,7 +61,7 @@ type machine struct {
 	volume   volume
 	capacity int64
 	down     *fault // ends when the next process serves
-	assigned map[torture.Partition]metastore.Assignment
+	assigned map[history.Partition]metastore.Assignment
 }
 
 // process is one call of daemon.Run.
@@ -87,7 +87,7 @@ type process struct {
 func (r *run) newMachine(name string) *machine {
 	return &machine{
 		name: name, control: newLock(), diskBusy: newLock(), ip: r.newIP(), volume: r.newVolume(),
-		capacity: capacity, assigned: map[torture.Partition]metastore.Assignment{},
+		capacity: capacity, assigned: map[history.Partition]metastore.Assignment{},
 	}
 }
 
@@ -136,7 +136,7 @@ func (r *run) configure(m *machine) *config.Loaded {
 	sqs := map[string]any{}
 	if r.plan.has("sqs") {
 		sqs["addr"], sqs["replicas"] = m.ip+sqsPort, 1
-		if r.replicated(torture.QueueTopic) && m.name != remoteMachine {
+		if r.replicated(queueTopic) && m.name != remoteMachine {
 			sqs["replicas"] = 3
 		}
 	}
@@ -235,13 +235,13 @@ func (r *run) serves(p *process) {
 }
 
 // ends records that a node is about to go down.
-func (r *run) ends(m *machine, cause string, effects torture.Effect, window time.Duration) (*process, *fault) {
+func (r *run) ends(m *machine, cause string) (*process, *fault) {
 	p := m.process.Load()
 	p.ending.Store(true)
-	f := r.begin(cause, m, effects|torture.EndsLeases|torture.Unavailable)
+	f := r.begin(cause, m)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if f.Since -= window; m.down != nil {
+	if m.down != nil {
 		m.down.To = f.From
 	}
 	m.down = f
@@ -250,38 +250,27 @@ func (r *run) ends(m *machine, cause string, effects torture.Effect, window time
 
 // terminate stops a node gracefully.
 func (r *run) terminate(m *machine) {
-	p, f := r.ends(m, "stop", 0, powerLossWindow)
+	p, f := r.ends(m, "stop")
 	served := p.serving.Load()
 	p.stop()
 	<-p.exited
-	if cause := r.cause(m.name, f.Since, badDisk); p.err != nil && r.waive("stop failed", cause) {
+	if cause := r.cause(m.name, f.From-powerLossWindow, badDisk); p.err != nil && r.waive("stop failed", cause) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		f.Cause, f.Effects = "stop with "+cause, f.Effects|torture.UndoesAcks|torture.HidesCommits
+		f.Cause = "stop with " + cause
 	} else if p.err != nil && served {
 		r.violation("%s did not stop cleanly: %v", m.name, p.err)
-	} else if served && hasWALBacklog(p) {
-		// Which records above the checkpoint are committed is kept in memory only (WAL-15).
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		f.Effects |= torture.ForgetsCommits
 	}
-}
-
-// hasWALBacklog ignores spilled messages, because a stop saves the progress of their logs.
-func hasWALBacklog(p *process) bool {
-	wal := p.broker.Load().Engine.Ingress()
-	return wal.Next > wal.Checkpoint
 }
 
 // kill ends a node at once. Its goroutines then wind down, without a network or a disk.
 func (r *run) kill(m *machine, powerLoss bool) {
-	cause, window := "crash", crashWindow
+	cause := "crash"
 	if powerLoss {
-		cause, window = "power-loss", powerLossWindow
+		cause = "power-loss"
 	}
 	r.quiesce()
-	p, _ := r.ends(m, cause, torture.UndoesAcks|torture.HidesCommits, window)
+	p, _ := r.ends(m, cause)
 	p.killed.Store(true)
 	r.net.change(func() { p.host.dead, p.host.reset, r.net.off[p.host.ip] = true, powerLoss, powerLoss })
 	v := r.takeAway(r.volumeOf(m))
@@ -348,7 +337,7 @@ func (r *run) watch(p *process, n *node.Node) {
 		}
 		for _, topic := range r.topics() {
 			for i, a := range state.Placement(topic).All() {
-				r.assign(p.machine, torture.Partition{Topic: topic, Index: int(i)}, a)
+				r.assign(p.machine, history.Partition{Topic: topic, Index: int(i)}, a)
 			}
 		}
 	}
@@ -357,7 +346,7 @@ func (r *run) watch(p *process, n *node.Node) {
 }
 
 // assign records a change in m's view of a partition. The caller must hold r.mu.
-func (r *run) assign(m *machine, at torture.Partition, a metastore.Assignment) {
+func (r *run) assign(m *machine, at history.Partition, a metastore.Assignment) {
 	was, known := m.assigned[at]
 	m.assigned[at] = a
 	now := r.now()
@@ -369,20 +358,17 @@ func (r *run) assign(m *machine, at torture.Partition, a metastore.Assignment) {
 		}
 		r.tenures = append(r.tenures, tenure{m, at, a.Owner, now, forever})
 	}
-	f := torture.Fault{
-		Cause: "move", Effects: torture.EndsLeases | torture.RepeatsForwards,
-		Partitions: []torture.Partition{at}, From: now, To: now,
-	}
+	f := &fault{Cause: "move", Partitions: []history.Partition{at}, From: now, To: now}
 	if a.Replicated() {
 		f.From -= handoverTime
 	}
 	switch {
 	case !known:
 	case a.Owner != was.Owner && a.Copied && a.TruncatedIn >= a.Since:
-		f.Cause, f.Effects = "promotion", torture.EndsLeases|torture.UndoesAcks|torture.Diverges
-		r.faults = append(r.faults, &fault{Fault: f})
+		f.Cause = "promotion"
+		r.faults = append(r.faults, f)
 	case a.Epoch > was.Epoch && (m.name == was.Owner || m.name == a.Owner):
-		r.faults = append(r.faults, &fault{Fault: f})
+		r.faults = append(r.faults, f)
 	}
 }
 
@@ -407,7 +393,7 @@ func (h processLog) Handle(ctx context.Context, line slog.Record) error {
 		attrs := map[string]string{}
 		line.Attrs(func(a slog.Attr) bool { attrs[a.Key] = a.Value.String(); return true })
 		if strings.Contains(attrs["error"], "to accept the loss") {
-			at := torture.Partition{Topic: attrs["topic"], Index: must(strconv.Atoi(attrs["partition"]))}
+			at := history.Partition{Topic: attrs["topic"], Index: must(strconv.Atoi(attrs["partition"]))}
 			h.r.processes.Go(func() { h.r.acceptLoss(h.p, at) })
 		}
 	}

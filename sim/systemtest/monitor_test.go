@@ -23,7 +23,7 @@ import (
 	"narad/client"
 	"narad/cluster"
 	"narad/internal/metastore"
-	"narad/sim/torture"
+	"narad/sim/traffic"
 )
 
 // probeTopic receives the monitor's produces. Nobody consumes it.
@@ -469,7 +469,7 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	// A node asks the leader before it refuses a delay in a plain topic, so that may fail too.
 	invalid = invalid || (f.status == http.StatusServiceUnavailable && hasOnlyInvalidDelay(req))
 	provoked := t.r.plan.has("bursts") && (invalid || gaveUp)
-	provoked = provoked || (f.status == http.StatusBadRequest && torture.MustBeRefused(req.Context()))
+	provoked = provoked || (f.status == http.StatusBadRequest && traffic.MustBeRefused(req.Context()))
 	produceFailed := produces && f.status != http.StatusAccepted && !provoked
 	if strings.HasPrefix(req.Header.Get("X-Amz-Target"), "AmazonSQS.SendMessage") {
 		f.request += "produce" // the same rules apply
@@ -523,10 +523,10 @@ func (t transport) recordMixed(
 	return resp, err
 }
 
-// hasOnlyInvalidDelay reports whether req produces one message, with [torture.InvalidDelay].
+// hasOnlyInvalidDelay reports whether req produces one message, with [traffic.InvalidDelay].
 func hasOnlyInvalidDelay(req *http.Request) bool {
 	if !strings.HasSuffix(req.URL.Path, "/produce/batch") || req.GetBody == nil {
-		return req.URL.Query().Get("delay") == torture.InvalidDelay.String()
+		return req.URL.Query().Get("delay") == traffic.InvalidDelay.String()
 	}
 	var batch struct {
 		Messages []struct {
@@ -536,7 +536,7 @@ func hasOnlyInvalidDelay(req *http.Request) bool {
 	body := must(req.GetBody())
 	defer body.Close()
 	return json.NewDecoder(body).Decode(&batch) == nil && len(batch.Messages) == 1 &&
-		batch.Messages[0].DelayMs == torture.InvalidDelay.Milliseconds()
+		batch.Messages[0].DelayMs == traffic.InvalidDelay.Milliseconds()
 }
 
 // checkFailures checks that a 500 is due to a failing disk, and that a produce fails only because
@@ -578,7 +578,7 @@ func sum(metrics []byte, series string) (total int64) {
 }
 
 // checkCounters compares metrics and statistics with what the clients observed.
-func (r *run) checkCounters(history *torture.Report) {
+func (r *run) checkCounters() {
 	var committed, stored, delivered, letters int64
 	var all []byte
 	for _, p := range r.latest() {
@@ -589,25 +589,27 @@ func (r *run) checkCounters(history *torture.Report) {
 			r.violation("%s counts %d accepted produces; clients saw %d, and %d without a response",
 				p.name, counted, low, p.unanswered.Load())
 		}
-		committed += sum(metrics, `narad_messages_produced_total\{.*topic="(?:torture-\d|`+torture.QueueTopic+`)"\}`)
+		committed += sum(metrics, `narad_messages_produced_total\{.*topic="(?:torture-\d|`+queueTopic+`)"\}`)
 	}
 	for _, topic := range r.traffic.Topics() {
 		t, _ := r.any().client.Topic(context.Background(), topic) // an error shows in the totals
 		for _, p := range t.PartitionStats {
-			if topic == torture.DeadLetterTopic {
+			if topic == deadLetterTopic {
 				letters += p.HighWatermark
 			} else {
 				stored += p.HighWatermark
 			}
 		}
 	}
+	var least, most int64 // records that repeated produces have stored
 	for _, m := range r.traffic.Messages() {
 		delivered += int64(m.Copies)
+		least, most = least+int64(max(m.Accepted-1, 0)), most+int64(m.Repeats)
 	}
-	repeats := history.Tracked.Repeats
-	if !repeats.Contains(stored-delivered) && !r.waive("high watermarks differ", r.cause("", 0, divergences)) {
-		r.violation("the high watermarks add up to %d, but clients received %d stored messages and repeated %v",
-			stored, delivered, repeats)
+	repeats := stored - delivered
+	if (repeats < least || repeats > most) && !r.waive("high watermarks differ", r.cause("", 0, divergences)) {
+		r.violation("the high watermarks add up to %d, but clients received %d stored messages and repeated %d to %d",
+			stored, delivered, least, most)
 	}
 	// A node counts only its own process's commits, and drops the series of a partition that leaves.
 	resets := append([]string{"crash", "power-loss", "stop", "move", "disk-errors"}, divergences...)
@@ -615,7 +617,7 @@ func (r *run) checkCounters(history *torture.Report) {
 		r.violation("the nodes count %d commits, but the high watermarks add up to %d", committed, stored)
 	}
 	if r.plan.has("tracked") {
-		r.checkRetryCounters(all, history.Tracked, stored-delivered, letters)
+		r.checkRetryCounters(all, repeats, letters)
 	}
 }
 

@@ -24,7 +24,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"narad/client"
-	"narad/sim/torture"
+	"narad/sim/traffic"
 )
 
 const (
@@ -201,7 +201,7 @@ func repeats(all []shipment, records int) (windows [][]shipment) {
 
 // hiddenCopy returns the cause of a record that the parent held but never delivered: its volume was
 // destroyed, or a divergence stored the message again and the parent dropped it as a duplicate.
-func (r *run) hiddenCopy(m torture.Message) string {
+func (r *run) hiddenCopy(m traffic.Message) string {
 	cause, all := r.destroyer(m.Payload), r.shipmentsOf(m.Payload)
 	if cause == "" && r.plan.has("tracked") && len(all) > 0 {
 		return causeAmong(r.during(m.Sent, all[len(all)-1].at), "", divergences)
@@ -301,7 +301,7 @@ func (r *run) checkRemote() {
 				r.violation("%s was shipped %d times, but is in the parent %d times and had cause for %d resends: %v",
 					name, got, stored, resends, r.shipmentsOf(m.Payload))
 			}
-		case got == 0 && m.Accepted && m.AcceptedAt < r.remote.detaching:
+		case got == 0 && m.Accepted > 0 && m.AcceptedAt < r.remote.detaching:
 			if r.replicated(parent) || !r.waive("never shipped", r.destroyer(m.Payload)) {
 				r.violation("%s was not shipped before the detach at %v", name, r.remote.detaching)
 			}

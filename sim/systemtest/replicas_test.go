@@ -17,7 +17,7 @@ import (
 	"narad/cluster"
 	"narad/cluster/health"
 	"narad/sim/history"
-	"narad/sim/torture"
+	"narad/sim/traffic"
 )
 
 const (
@@ -55,9 +55,9 @@ func (r *run) replicated(topic string) bool {
 	switch {
 	case !r.plan.has("replicas"):
 		return false
-	case topic == torture.QueueTopic, topic == emptyQueue, topic == "ballast":
+	case topic == queueTopic, topic == emptyQueue, topic == "ballast":
 		return true
-	case topic == parent, topic == torture.DeadLetterTopic:
+	case topic == parent, topic == deadLetterTopic:
 		return r.plan.has("replicated-parent")
 	case topic == "torture-1":
 		return !r.plan.has("replicated-parent")
@@ -66,8 +66,7 @@ func (r *run) replicated(topic string) bool {
 	case slices.Contains([]string{"unconsumed", "purged", "paused", "child"}, family):
 		return number[len(number)-1]%2 == 0
 	}
-	isJobTopic := func(spec client.TopicSpec) bool { return spec.Name == topic }
-	return slices.ContainsFunc(r.traffic.JobTopics(), isJobTopic)
+	return topic == traffic.JobTopic || topic == traffic.DeadJobTopic
 }
 
 // withCopies returns spec with the number of copies that its topic has in this run.
@@ -131,7 +130,7 @@ func (r *run) disruptions() (all []fault) {
 			absent := g.Cause == "stop" || slices.Contains(refills, g.Cause)
 			return absent && g.Node != f.Node && g.From <= f.To && g.To+handoverTime >= f.From
 		}
-		if f.Effects&(torture.HidesCommits|torture.UndoesAcks) != 0 || f.Cause == "full-disk" {
+		if k := historyKinds[f.Cause]; k != "" && k != history.Stop && k != history.Move && f.Cause != "forget" {
 			all = append(all, f)
 		} else if i := slices.IndexFunc(faults, alsoAbsent); i >= 0 && f.Cause == "stop" {
 			f.From = max(f.From, faults[i].From)
@@ -162,13 +161,9 @@ func (r *run) undisruptedAfter(t time.Duration) time.Duration {
 
 // failovers returns what the disruptions allow in the replicated partitions whose leader they have
 // changed. That never includes a lost message, a second copy or a reused offset.
-func (r *run) failovers() (all []torture.Fault) {
+func (r *run) failovers() (all []history.Fault) {
 	for _, f := range r.disruptions() {
-		failover := torture.Fault{
-			Cause: "failover after " + f.Cause, Kind: history.Failover, Node: f.Node,
-			Effects: torture.EndsLeases | torture.UndoesAcks | torture.Deposes | torture.Unavailable,
-			Since:   f.From - failoverWindow, From: f.From, To: f.To + deposeTime,
-		}
+		var hit []history.Partition
 		led := r.ownedBy(f.Node, f.To, f.To)
 		for _, change := range r.during(f.From, r.undisruptedAfter(f.To)+rejoinTime) {
 			if change.Cause != "move" || !r.replicated(change.Partitions[0].Topic) {
@@ -176,24 +171,20 @@ func (r *run) failovers() (all []torture.Fault) {
 			}
 			// Other faults may put off the election, and the node then counts as the owner meanwhile.
 			if p := change.Partitions[0]; change.From <= f.To+rejoinTime || slices.Contains(led, p) {
-				failover.Partitions = append(failover.Partitions, p)
+				hit = append(hit, p)
 			}
 		}
-		if f.Effects&torture.EndsLeases != 0 { // the leader has ended, however late a successor comes
-			for _, p := range r.ownedBy(f.Node, f.From, f.From) {
-				if r.replicated(p.Topic) {
-					failover.Partitions = append(failover.Partitions, p)
-				}
-			}
+		if k := historyKinds[f.Cause]; k == history.Stop || k == history.Crash || k == history.PowerLoss ||
+			f.Cause == "disk-errors" { // the leader has ended, however late a successor comes
+			hit = append(hit, r.withReplicas(r.ownedBy(f.Node, f.From, f.From), true)...)
 		}
 		if r.isLoneCrash(f) { // the successor undoes nothing, not even when it hands back
-			crash := failover
-			crash.Cause, crash.To = "failover after a lone crash", f.From
-			crash.Kind, crash.Effects = history.Crash, torture.EndsLeases|torture.UndoesAcks
-			failover.Kind, failover.Effects = "", torture.Unavailable
-			all = append(all, crash)
+			f.To = f.From
+			all = append(all, r.declare(f, history.Crash, hit))
+		} else {
+			f.To = min(f.To+deposeTime, forever)
+			all = append(all, r.declare(f, history.Failover, hit))
 		}
-		all = append(all, failover)
 	}
 	return all
 }
@@ -201,7 +192,7 @@ func (r *run) failovers() (all []torture.Fault) {
 // causeOfRefusal returns a disruption that explains why a produce to a replicated topic failed,
 // or "". Unlike an ordinary produce, it needs other nodes.
 func (r *run) causeOfRefusal(f failure) string {
-	topic := torture.QueueTopic
+	topic := queueTopic
 	if rest, native := strings.CutPrefix(f.request, "POST /v1/topics/"); native {
 		topic, _, _ = strings.Cut(rest, "/")
 	}
@@ -231,38 +222,39 @@ func (r *run) causeOfRefusal(f failure) string {
 }
 
 // withFaults returns a run with replicas in which node a has owned torture-1/0 throughout.
-func withFaults(faults ...torture.Fault) *run {
+func withFaults(faults ...fault) *run {
 	r := &run{
 		plan:    plan{Nodes: 3, Features: []string{"replicas"}},
-		traffic: torture.NewTraffic(torture.Config{Topics: 2, Partitions: partitions}, false),
-		tenures: []tenure{{partition: torture.Partition{Topic: "torture-1"}, owner: "a", to: forever}},
+		traffic: traffic.New(traffic.Config{}),
+		tenures: []tenure{{partition: history.Partition{Topic: "torture-1"}, owner: "a", to: forever}},
 	}
+	r.traffic.SetTopic(r.plainTopic("torture-1"))
 	for _, f := range faults {
-		r.faults = append(r.faults, &fault{Fault: f})
+		r.faults = append(r.faults, &f)
 	}
 	return r
 }
 
 // span returns a fault between two times in seconds.
-func span(cause, node string, effects torture.Effect, from, to time.Duration) torture.Fault {
-	return torture.Fault{Cause: cause, Node: node, Effects: effects, From: from * time.Second, To: to * time.Second}
+func span(cause, node string, from, to time.Duration) fault {
+	return fault{Cause: cause, Node: node, From: from * time.Second, To: to * time.Second}
 }
 
 func TestLoneStopExcusesNoRefusal(t *testing.T) {
 	refusal := failure{request: "POST /v1/topics/torture-1/produce", node: "a", call: time.Minute, ret: time.Minute}
-	wipe := span("wipe", "c", replaced, 20, 25)
-	require.Equal(t, "stop", withFaults(wipe, span("stop", "b", 0, 24, 70)).causeOfRefusal(refusal))
-	require.Empty(t, withFaults(wipe, span("stop", "b", 0, 30, 70)).causeOfRefusal(refusal), "after the refill")
-	require.Empty(t, withFaults(wipe, span("stop", "c", 0, 24, 70)).causeOfRefusal(refusal), "of the same node")
-	later := span("wipe", "c", replaced, 65, 68)
-	require.Empty(t, withFaults(span("stop", "b", 0, 24, 70), later).causeOfRefusal(refusal), "before the wipe")
+	wipe := span("wipe", "c", 20, 25)
+	require.Equal(t, "stop", withFaults(wipe, span("stop", "b", 24, 70)).causeOfRefusal(refusal))
+	require.Empty(t, withFaults(wipe, span("stop", "b", 30, 70)).causeOfRefusal(refusal), "after the refill")
+	require.Empty(t, withFaults(wipe, span("stop", "c", 24, 70)).causeOfRefusal(refusal), "of the same node")
+	later := span("wipe", "c", 65, 68)
+	require.Empty(t, withFaults(span("stop", "b", 24, 70), later).causeOfRefusal(refusal), "before the wipe")
 }
 
 func TestLateFailoverNeedsAnUnbrokenOutage(t *testing.T) {
 	excused := func(index int, wipedAt time.Duration) bool {
-		change := span("move", "", torture.EndsLeases, 63, 66)
-		change.Partitions = []torture.Partition{{Topic: "torture-1", Index: index}}
-		r := withFaults(span("hung-disk", "a", lostCommits, 18, 40), span("wipe", "b", replaced, wipedAt, 68), change)
+		change := span("move", "", 63, 66)
+		change.Partitions = []history.Partition{{Topic: "torture-1", Index: index}}
+		r := withFaults(span("hung-disk", "a", 18, 40), span("wipe", "b", wipedAt, 68), change)
 		return slices.Contains(r.failovers()[0].Partitions, change.Partitions[0])
 	}
 	require.True(t, excused(0, 30))

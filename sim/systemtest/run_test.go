@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing/synctest"
@@ -24,13 +25,17 @@ import (
 	"narad/internal/metastore"
 	"narad/server/conformance"
 	"narad/sim/history"
-	"narad/sim/torture"
+	"narad/sim/traffic"
 )
 
 const (
 	forever    = time.Duration(math.MaxInt64 / 4)
 	visibility = 3 * time.Second
 	partitions = 4
+
+	deadLetterTopic = "torture-dead"
+	queueTopic      = "sqs-queue"
+
 	// healTimeout bounds every wait for something that must happen once the faults have healed. It
 	// exceeds the planner's longest backoff.
 	healTimeout = 10 * time.Minute
@@ -45,8 +50,8 @@ type run struct {
 	net       *network
 	cert      certificate
 	remote    *remoteCluster // nil without the feature
-	traffic   *torture.Traffic
-	workers   *torture.Workers                 // nil without the feature
+	traffic   *traffic.Traffic
+	workers   *traffic.Workers                 // nil without the feature
 	app       *application                     // nil without the feature
 	accessKey atomic.Pointer[client.AccessKey] // of the root user; nil without the feature "sqs"
 	processes sync.WaitGroup
@@ -58,7 +63,7 @@ type run struct {
 	isSetUp   atomic.Bool
 	gaveUp    atomic.Bool   // a wait has timed out
 	loaded    time.Duration // when they started
-	tally     history.Tally // of the shared checker
+	tally     history.Tally
 
 	mu         sync.Mutex // guards the fields below
 	single     bool       // nodes start without peers
@@ -78,18 +83,24 @@ type run struct {
 	violations []string
 }
 
-// fault is a torture.Fault whose partitions, if it has a node, are only determined at the end.
+// fault is something that has happened to a node or to partitions between two times.
 type fault struct {
-	torture.Fault
+	Cause    string
+	Node     string
+	From, To time.Duration
+	// Partitions is nil for a fault of a node, whose partitions are only determined at the end.
+	Partitions []history.Partition
+
 	peer string // the other end of a cut
-	// skewed is the machine whose clock was set by Fault.By, and set back at the end.
+	// skewed is the machine whose clock was set by By, and set back at the end.
 	skewed string
+	By     time.Duration
 }
 
 // tenure is a period in which an observer took a node for the owner of a partition.
 type tenure struct {
 	observer  *machine
-	partition torture.Partition
+	partition history.Partition
 	owner     string
 	from, to  time.Duration
 }
@@ -102,19 +113,19 @@ type destruction struct {
 
 // execute runs a plan in the current bubble, and returns the finished run.
 func execute(p plan, scratch, out string) *run {
-	load := torture.Config{
-		Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 3, Rate: 4,
-		Backlog: 500, Visibility: visibility, Poison: 8,
-		Bursts: p.has("bursts"), Workers: p.has("workers"), Queue: p.has("sqs"),
-	}
-	if p.has("tracked") {
-		load.Tracked = 1
+	load := traffic.Config{
+		RetryBackoff: 100 * time.Millisecond, Backlog: 500, Poison: 8, Large: true,
+		Batches: p.has("batches"), Bursts: p.has("bursts"), Volleys: true,
 	}
 	r := &run{
 		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), waivers: map[string]int{},
 		cert: newCertificate(scratch), stuckFrom: map[metastore.PartitionEpoch]time.Duration{},
 		operating: newLock(), waiting: newLock(), single: p.Nodes == 1 || p.has("grown"),
-		traffic: torture.NewTraffic(load, p.has("batches")),
+		traffic: traffic.New(load),
+	}
+	r.traffic.SetHeader(history.Header{Nodes: p.Nodes, CrashWindow: crashWindow, PowerLossWindow: powerLossWindow})
+	for _, t := range r.trafficTopics() {
+		r.traffic.SetTopic(t)
 	}
 	logs := must(os.Create(filepath.Join(out, "log.txt")))
 	defer logs.Close()
@@ -138,13 +149,17 @@ func execute(p plan, scratch, out string) *run {
 			r.checkRemote()
 			r.checkStored()
 			r.checkReclaimed()
-			r.checkCounters(r.checkHistories())
+			r.checkHistory()
+			r.checkFailures()
+			r.checkMetadata()
+			r.checkCounters()
 			r.awaitNoDelays()
 			r.checkConformance()
 		}
 	}
 	r.stopWorkers()
-	r.save("history.txt", r.writeHistory)
+	r.save("history.txt", r.writeFaults)
+	r.save("history.jsonl", func(w io.Writer) { check(r.traffic.History().Write(w)) })
 	var stops sync.WaitGroup
 	for _, m := range r.members() {
 		stops.Go(func() {
@@ -158,6 +173,36 @@ func execute(p plan, scratch, out string) *run {
 	r.processes.Wait()
 	time.Sleep(2 * time.Minute) // lets timeouts expire; any goroutine that is left has leaked
 	return r
+}
+
+// trafficTopics returns the topics of the traffic as they are created, in that order.
+func (r *run) trafficTopics() (all []traffic.Topic) {
+	if r.plan.has("tracked") {
+		dead := r.plainTopic(deadLetterTopic)
+		dead.Kind, dead.Producers, dead.Consumers = history.Tracked, 0, 1
+		all = append(all, dead)
+	}
+	first := r.plainTopic(parent)
+	if r.startsTracked() {
+		first = first.WithRetries(deadLetterTopic)
+	}
+	all = append(all, first, r.plainTopic("torture-1"))
+	if r.plan.has("sqs") {
+		queue := r.plainTopic(queueTopic)
+		queue.Kind, queue.SQS = history.DurableLeases, true
+		all = append(all, queue)
+	}
+	return all
+}
+
+// plainTopic has two consumers, so that a handle can be overtaken.
+func (r *run) plainTopic(name string) traffic.Topic {
+	t := traffic.Topic{Producers: 1, Consumers: 2, PerSecond: 2.5}
+	t.Name, t.Kind, t.Partitions, t.Visibility, t.Replicas = name, history.Plain, partitions, visibility, 1
+	if r.replicated(name) {
+		t.Replicas = 3
+	}
+	return t
 }
 
 func (r *run) setUp() bool {
@@ -181,22 +226,17 @@ func (r *run) setUp() bool {
 	if embedded != nil {
 		r.checkImported(embedded)
 	}
-	for _, name := range slices.Backward(r.traffic.Topics()) { // the dead-letter topic comes first
-		if name == torture.QueueTopic {
-			continue
-		}
-		spec := client.TopicSpec{Name: name, Partitions: partitions, VisibilityMs: visibility.Milliseconds()}
+	for _, t := range r.trafficTopics() {
+		spec := t.Spec()
 		spec.DeleteAcked = r.plan.has("delete-acked")
-		if name == parent && r.startsTracked() {
-			spec.Retry = torture.Retry()
-			r.traffic.Track()
-			if r.plan.has("limits") { // too loose to delay the traffic, which is timed
-				spec.Limits = client.Limits{Rate: "3000/s", KeyConcurrency: 100, KeyRate: "1000/s"}
-			}
+		if t.DeadLetterTopic != "" && r.plan.has("limits") { // too loose to delay the traffic, which is timed
+			spec.Limits = client.Limits{Rate: "3000/s", KeyConcurrency: 100, KeyRate: "1000/s"}
 		}
-		r.create(spec)
+		if !t.SQS {
+			r.create(spec)
+		}
 	}
-	for _, spec := range r.traffic.JobTopics() {
+	for _, spec := range r.jobTopics() {
 		r.create(spec)
 	}
 	r.create(client.TopicSpec{Name: probeTopic})
@@ -210,7 +250,7 @@ func (r *run) setUp() bool {
 		r.single, r.machines = false, all
 		r.mu.Unlock()
 		for _, m := range all {
-			defer r.end(r.begin("join", m, 0))
+			defer r.end(r.begin("join", m))
 			r.start(m)
 		}
 	}
@@ -234,25 +274,26 @@ func (r *run) injectFaults() {
 	clients.Go(r.operateRemote)
 	clients.Go(r.operateTracked)
 	if r.plan.has("workers") {
-		r.workers = r.traffic.StartWorkers(r.connectWorker)
+		r.workers = r.traffic.StartWorkers(visibility, r.connectWorker)
 		defer r.workers.Finish()
 	}
-	r.traffic.During(func() {
+	check(r.traffic.Load(func() error {
 		for _, s := range r.plan.Steps {
 			steps.Go(func() { r.perform(s) })
 		}
 		steps.Wait()
 		time.Sleep(3 * time.Second)
 		r.loading.Store(false)
-	})
+		return nil
+	}))
 	clients.Wait()
 	r.note("the faults are over")
 }
 
 // drain consumes until the nodes report that nothing is left.
 func (r *run) drain() {
-	r.traffic.Draining(func() {
-		r.await("an empty queue", healTimeout, func() error {
+	_ = r.traffic.Drain(func() error { // await has reported any error
+		drained := r.await("an empty queue", healTimeout, func() error {
 			err := r.isDrained()
 			hasLetters := r.plan.has("tracked") || r.plan.has("workers")
 			if err == nil && hasLetters {
@@ -261,6 +302,11 @@ func (r *run) drain() {
 			}
 			return err
 		})
+		if !drained {
+			return errors.New("messages are left")
+		}
+		time.Sleep(visibility) // a history's drain outlasts a lease
+		return nil
 	})
 }
 
@@ -282,36 +328,30 @@ func (p *process) isEmpty(topic string) error {
 	return err
 }
 
-func (r *run) checkHistories() *torture.Report {
-	report := r.traffic.Check(torture.Evidence{
-		Faults: r.evidence(), Destroyed: r.destroyer, Replicated: r.replicated,
-		Waived: func(anomaly, cause string) { r.waive(anomaly, cause) },
-		Header: history.Header{
-			Nodes: r.plan.Nodes, CrashWindow: crashWindow, PowerLossWindow: powerLossWindow,
-		},
-	})
-	r.tally = report.Tally
-	if !report.Passed() {
-		r.save("history.jsonl", func(w io.Writer) { check(report.History.Write(w)) })
+// checkHistory declares the faults, and judges what the traffic and the workers have seen.
+func (r *run) checkHistory() {
+	r.traffic.Declare(r.declaredFaults()...)
+	if r.workers != nil {
+		r.workers.Check(false, func(payload string) bool {
+			return !r.replicated(traffic.JobTopic) && r.waive("job lost", r.destroyer(payload))
+		})
 	}
-	if err := report.History.Validate(); err != nil {
-		r.violation("%v", err)
+	verdict := r.traffic.Check()
+	r.tally = verdict.Tally
+	for i, v := range verdict.Violations {
+		if i > 0 || len(v.Calls) == 0 {
+			r.violation("%v", v)
+			continue
+		}
+		r.violation("%v\n%s%s", v, v.Story(), v.Hint)
+		r.save("message.html", func(w io.Writer) { check(v.Draw(w)) })
 	}
-	for _, v := range report.Violations {
-		r.violation("%s", v)
+	if verdict.Undecided > 0 {
+		r.violation("porcupine could not decide %d histories", verdict.Undecided)
 	}
-	if report.Drawing != nil {
-		r.save("message.html", func(w io.Writer) { w.Write(report.Drawing) })
-	}
-	if report.Undecided > 0 {
-		r.violation("porcupine could not decide %d histories", report.Undecided)
-	}
-	if report.Produced.OK == 0 {
+	if r.traffic.Counts().Accepted == 0 {
 		r.violation("no message was accepted")
 	}
-	r.checkFailures()
-	r.checkMetadata()
-	return report
 }
 
 // checkConformance runs some of the HTTP API's test cases against the cluster that the faults left.
@@ -411,23 +451,23 @@ func (r *run) any() *process {
 }
 
 func (r *run) publish() {
-	nodes, queues := map[string]*client.Client{}, map[string]torture.Queue{}
+	var nodes []traffic.Node
 	for _, p := range r.latest() {
-		nodes[p.name] = p.client
+		node := traffic.Node{Name: p.name, Client: p.client}
 		if key := r.accessKey.Load(); key != nil {
-			queues[p.name] = queue{r, p, p.sdk(*key)}
+			node.Queue = queue{r, p, p.sdk(*key)}
 		}
+		nodes = append(nodes, node)
 	}
-	r.traffic.SetNodes(nodes, queues)
+	r.traffic.SetNodes(nodes...)
 }
 
 // begin records the start of a fault on a machine.
-func (r *run) begin(cause string, m *machine, effects torture.Effect) *fault {
+func (r *run) begin(cause string, m *machine) *fault {
 	r.note("%s: %s", m.name, cause)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.now()
-	f := &fault{Fault: torture.Fault{Cause: cause, Effects: effects, Node: m.name, Since: now, From: now, To: forever}}
+	f := &fault{Cause: cause, Node: m.name, From: r.now(), To: forever}
 	r.faults = append(r.faults, f)
 	return f
 }
@@ -469,40 +509,39 @@ func causeAmong(faults []fault, node string, causes []string) string {
 	return ""
 }
 
-var delaysAcks = []string{"hung-disk", "full-disk", "disk-errors", "freeze", "crash"}
-
-// evidence completes the faults with their partitions, and with the acks that were not yet durable.
-func (r *run) evidence() (all []torture.Fault) {
+// declaredFaults returns what the history is told of the faults, each limited to the partitions and
+// the messages that it can have touched.
+func (r *run) declaredFaults() (all []history.Fault) {
 	faults := r.during(0, forever)
 	for _, f := range faults {
-		if f.Partitions == nil {
-			// A leader can be slow like any owner. All its other effects need a failover.
-			led := f.Fault
-			led.Effects &= torture.Freezes | torture.Unavailable
-			for _, p := range r.ownedBy(f.Node, f.From, f.To) {
-				if r.replicated(p.Topic) {
-					led.Partitions = append(led.Partitions, p)
-				} else {
-					f.Partitions = append(f.Partitions, p)
-				}
-			}
-			if f.Cause == "stop" { // it hands them over
-				led.Kind = history.Move
-			}
-			if led.Partitions != nil {
-				all = append(all, led)
+		kind, hit := historyKinds[f.Cause], f.Partitions
+		if hit == nil { // all effects on the replicated ones need a failover, or a handover
+			owned := r.ownedBy(f.Node, f.From, f.To)
+			hit = r.withReplicas(owned, false)
+			if led := r.withReplicas(owned, true); f.Cause == "stop" && len(led) > 0 {
+				all = append(all, r.declare(f, history.Move, led))
 			}
 		}
-		// Acks are not written while the disk is faulty or the process is frozen, and a crashed
-		// process's are not synced until its successor has started.
-		for _, g := range slices.Backward(faults) {
-			if slices.Contains(delaysAcks, g.Cause) && g.Node == f.Node && g.From < f.From && g.To >= f.Since {
-				f.Since = min(f.Since, g.From-powerLossWindow)
+		switch {
+		case f.Cause == "bit-rot" && !r.replicated(hit[0].Topic): // another copy repairs a replica
+			kind = history.Corrupt
+		case f.Cause == "clock-skew" && f.By != 0:
+			all = append(all,
+				history.Fault{Kind: history.Clock, Node: f.skewed, By: f.By, Start: f.From, End: f.From},
+				history.Fault{Kind: history.Clock, Node: f.skewed, By: -f.By, Start: f.To, End: f.To})
+		case kind == history.Crash:
+			// What a crashed process has written is synced only by its successor, so the time in
+			// between does not count towards the window of a power loss.
+			follows := func(g fault) bool {
+				return g.Cause == "power-loss" && g.Node == f.Node && f.From < g.From && g.From <= f.To+powerLossWindow
+			}
+			if slices.ContainsFunc(faults, follows) {
+				all = append(all, r.declare(f, history.Stall, nil))
 			}
 		}
-		f.Kind = historyKinds[f.Cause]
-		all = append(all, f.Fault)
-		all = append(all, impliedFaults(f, faults)...)
+		if kind != "" {
+			all = append(all, r.declare(f, kind, hit))
+		}
 	}
 	if r.plan.has("replicas") {
 		all = append(all, r.failovers()...)
@@ -510,7 +549,32 @@ func (r *run) evidence() (all []torture.Fault) {
 	return all
 }
 
-// historyKinds says what the shared checker is told of each cause. The others excuse nothing by
+// declare returns f as a fault of the history, which knows only the traffic's topics.
+func (r *run) declare(f fault, kind history.FaultKind, hit []history.Partition) history.Fault {
+	d := history.Fault{Kind: kind, Node: f.Node, Start: f.From, End: f.To, Partitions: []history.Partition{}}
+	for _, p := range hit {
+		if slices.Contains(r.traffic.Topics(), p.Topic) {
+			d.Partitions = append(d.Partitions, p)
+		}
+	}
+	if kind == history.LoseDisk || kind == history.Corrupt {
+		d.Messages = map[string][]string{}
+		for number, m := range r.traffic.Messages() {
+			// The search is slow, and no other message can count as lost.
+			if !m.MayBeAcked && r.destroyer(m.Payload) == f.Cause {
+				d.Messages[m.Topic] = append(d.Messages[m.Topic], strconv.Itoa(number))
+			}
+		}
+	}
+	return d
+}
+
+// withReplicas returns those of the partitions that are replicated, or those that are not.
+func (r *run) withReplicas(all []history.Partition, want bool) []history.Partition {
+	return slices.DeleteFunc(slices.Clone(all), func(p history.Partition) bool { return r.replicated(p.Topic) != want })
+}
+
+// historyKinds says what the history is told of each cause. The others excuse nothing by
 // themselves, although they may bring a restart or a move. A recovery counts as a lost disk, and not
 // as a disaster, because it must lose no message that has three copies.
 var historyKinds = map[string]history.FaultKind{
@@ -524,37 +588,12 @@ var historyKinds = map[string]history.FaultKind{
 	"restored": history.LoseDisk, "recover": history.LoseDisk, "forget": history.LoseDisk,
 }
 
-// impliedFaults returns what else the shared checker must be told of f, which is one of all.
-func impliedFaults(f fault, all []fault) []torture.Fault {
-	switch {
-	case f.Cause == "bit-rot" && f.Effects != 0: // another copy repairs a replica
-		return []torture.Fault{{
-			Cause: f.Cause, Kind: history.Corrupt, Partitions: f.Partitions, From: f.From, To: f.To,
-		}}
-	case f.Cause == "clock-skew" && f.By != 0:
-		return []torture.Fault{
-			{Cause: f.Cause, Kind: history.Clock, Node: f.skewed, By: f.By, From: f.From, To: f.From},
-			{Cause: f.Cause, Kind: history.Clock, Node: f.skewed, By: -f.By, From: f.To, To: f.To},
-		}
-	case f.Kind == history.Crash:
-		// What a crashed process has written is synced only by its successor, so the time in between
-		// does not count towards the window of a power loss.
-		follows := func(g fault) bool {
-			return g.Cause == "power-loss" && g.Node == f.Node && f.From < g.From && g.From <= f.To+powerLossWindow
-		}
-		if slices.ContainsFunc(all, follows) {
-			return []torture.Fault{{Cause: f.Cause, Kind: history.Stall, Node: f.Node, From: f.From, To: f.To}}
-		}
-	}
-	return nil
-}
-
-func (r *run) ownedBy(node string, from, to time.Duration) (owned []torture.Partition) {
+func (r *run) ownedBy(node string, from, to time.Duration) (owned []history.Partition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, topic := range r.topics() {
 		for i := range partitions {
-			at := torture.Partition{Topic: topic, Index: i}
+			at := history.Partition{Topic: topic, Index: i}
 			if r.plan.Nodes == 1 || slices.ContainsFunc(r.tenures, func(t tenure) bool {
 				return t.partition == at && t.owner == node && t.to >= from && t.from <= to
 			}) {
@@ -593,8 +632,9 @@ func (r *run) save(name string, write func(io.Writer)) {
 	check(os.WriteFile(filepath.Join(r.out, name), b.Bytes(), 0o600))
 }
 
-func (r *run) writeHistory(w io.Writer) {
-	for _, f := range r.evidence() {
+// writeFaults writes what history.jsonl lacks.
+func (r *run) writeFaults(w io.Writer) {
+	for _, f := range r.during(0, forever) {
 		fmt.Fprintf(w, "%v..%v fault %s at %s, partitions %v\n", f.From, f.To, f.Cause, f.Node, f.Partitions)
 	}
 	for _, c := range r.changes {
@@ -603,5 +643,4 @@ func (r *run) writeHistory(w io.Writer) {
 	for _, name := range slices.Sorted(maps.Keys(r.waivers)) {
 		fmt.Fprintf(w, "waived %d times: %s\n", r.waivers[name], name)
 	}
-	r.traffic.WriteHistory(w)
 }

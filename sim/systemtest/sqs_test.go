@@ -21,7 +21,6 @@ import (
 
 	"narad/client"
 	"narad/engine"
-	"narad/sim/torture"
 )
 
 const (
@@ -60,7 +59,7 @@ func (r *run) setUpSQS() {
 	}
 	r.accessKey.Store(&key)
 	r.publish()
-	for _, name := range []string{torture.QueueTopic, emptyQueue} {
+	for _, name := range []string{queueTopic, emptyQueue} {
 		_, err := r.any().sdk(key).CreateQueue(ctx, &sqs.CreateQueueInput{
 			QueueName:  &name,
 			Attributes: map[string]string{"VisibilityTimeout": fmt.Sprint(visibility.Seconds())},
@@ -71,7 +70,7 @@ func (r *run) setUpSQS() {
 	}
 }
 
-// queue implements [torture.Queue] for one process.
+// queue implements [traffic.Queue] for one process.
 type queue struct {
 	r   *run
 	p   *process
@@ -90,7 +89,7 @@ func (q queue) Send(ctx context.Context, batch []client.Outgoing) error {
 		}
 		entries = append(entries, e)
 	}
-	url := queueURL(torture.QueueTopic)
+	url := queueURL(queueTopic)
 	if e := entries[0]; len(entries) == 1 {
 		_, err := q.sdk.SendMessage(ctx, &sqs.SendMessageInput{
 			QueueUrl: url, MessageBody: e.MessageBody, DelaySeconds: e.DelaySeconds,
@@ -107,7 +106,7 @@ func (q queue) Send(ctx context.Context, batch []client.Outgoing) error {
 
 func (q queue) Receive(ctx context.Context, limit int, wait time.Duration) ([]client.Message, error) {
 	out, err := q.sdk.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
-		QueueUrl: queueURL(torture.QueueTopic), MaxNumberOfMessages: int32(limit),
+		QueueUrl: queueURL(queueTopic), MaxNumberOfMessages: int32(limit),
 		WaitTimeSeconds: int32((wait + time.Second - 1) / time.Second), MessageAttributeNames: []string{"All"},
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{"ApproximateReceiveCount"},
 	})
@@ -125,7 +124,7 @@ func (q queue) Receive(ctx context.Context, limit int, wait time.Duration) ([]cl
 			headers[name] = aws.ToString(a.StringValue)
 		}
 		batch = append(batch, client.Message{
-			Topic: torture.QueueTopic, Partition: int(receipt.Partition), Offset: receipt.Offset,
+			Topic: queueTopic, Partition: int(receipt.Partition), Offset: receipt.Offset,
 			ID: *m.MessageId, Payload: []byte(*m.Body), Headers: headers, Handle: *m.ReceiptHandle,
 			DeliveryCount: must(strconv.Atoi(m.Attributes["ApproximateReceiveCount"])),
 		})
@@ -135,18 +134,18 @@ func (q queue) Receive(ctx context.Context, limit int, wait time.Duration) ([]cl
 
 func (q queue) Delete(ctx context.Context, handle string) error {
 	_, err := q.sdk.DeleteMessage(ctx,
-		&sqs.DeleteMessageInput{QueueUrl: queueURL(torture.QueueTopic), ReceiptHandle: &handle})
+		&sqs.DeleteMessageInput{QueueUrl: queueURL(queueTopic), ReceiptHandle: &handle})
 	return q.translate(err)
 }
 
 func (q queue) ChangeVisibility(ctx context.Context, handle string, to time.Duration) error {
 	_, err := q.sdk.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{
-		QueueUrl: queueURL(torture.QueueTopic), ReceiptHandle: &handle, VisibilityTimeout: int32(to / time.Second),
+		QueueUrl: queueURL(queueTopic), ReceiptHandle: &handle, VisibilityTimeout: int32(to / time.Second),
 	})
 	return q.translate(err)
 }
 
-// translate gives an error the form that [torture.Queue] asks for. It also checks that no fault
+// translate gives an error the form that [traffic.Queue] asks for. It also checks that no fault
 // makes a valid request fail with a 4xx status, at which some workers exit.
 func (q queue) translate(err error) error {
 	if err == nil {

@@ -19,14 +19,8 @@ import (
 	"narad/cluster/metaraft"
 	"narad/engine/age"
 	"narad/internal/record"
-	"narad/sim/torture"
+	"narad/sim/history"
 )
-
-// lostCommits are the effects of a fault that keeps a node from responding.
-const lostCommits = torture.HidesCommits | torture.Unavailable
-
-// replaced are the effects of replacing a volume.
-const replaced = torture.Diverges | torture.UndoesAcks
 
 // perform waits for a step's time and performs it.
 func (r *run) perform(s step) {
@@ -140,7 +134,7 @@ func (r *run) skewClock(s step) {
 	m, by := r.victim(s), int64(s.Variant-30)*int64(3*time.Minute)
 	r.note("%s: the clock jumps by %v", m.name, time.Duration(by))
 	// The fault names no node, because it excuses nothing that a node's faults do.
-	f := r.begin("clock-skew", &machine{}, torture.SkewsClock)
+	f := r.begin("clock-skew", &machine{})
 	defer r.end(f)
 	r.mu.Lock()
 	f.skewed, f.By = m.name, time.Duration(by)
@@ -154,7 +148,7 @@ func (r *run) skewClock(s step) {
 func (r *run) fillDisk(s step) {
 	r.eachVictim(s, func(m *machine) {
 		defer m.diskBusy.hold()()
-		defer r.end(r.begin("full-disk", m, torture.Unavailable))
+		defer r.end(r.begin("full-disk", m))
 		resize := func(bytes int64) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -171,7 +165,7 @@ func (r *run) fillDisk(s step) {
 func (r *run) hangDisk(s step) {
 	m := r.victim(s)
 	defer m.diskBusy.hold()()
-	defer r.end(r.begin("hung-disk", m, lostCommits))
+	defer r.end(r.begin("hung-disk", m))
 	m.hung.Store(true)
 	time.Sleep(s.For)
 	m.hung.Store(false)
@@ -182,7 +176,7 @@ func (r *run) hangDisk(s step) {
 func (r *run) failDisk(s step) {
 	m := r.victim(s)
 	release := m.diskBusy.hold()
-	defer r.end(r.begin("disk-errors", m, lostCommits|torture.EndsLeases|torture.RepeatsForwards))
+	defer r.end(r.begin("disk-errors", m))
 	m.failing.Store(true)
 	time.Sleep(min(s.For, 20*time.Second))
 	m.failing.Store(false)
@@ -200,13 +194,9 @@ func (r *run) rotMessages(s step) {
 		if err != nil || !strings.HasSuffix(f.path, ".log") || len(f.data) == 0 {
 			continue
 		}
-		at := torture.Partition{Topic: r.traffic.Topics()[topic], Index: index}
-		effects := torture.Diverges
-		if r.replicated(at.Topic) {
-			if r.rottedIn(f.path) != "" { // with a wipe, that could destroy all three copies
-				continue
-			}
-			effects = 0
+		at := history.Partition{Topic: fmt.Sprint("torture-", topic), Index: index}
+		if r.replicated(at.Topic) && r.rottedIn(f.path) != "" { // with a wipe, that could destroy all three copies
+			continue
 		}
 		bit := rand.Int64N(int64(len(f.data)) * 8)
 		if s.Variant%3 == 0 { // the last frame, where damage resembles a torn write
@@ -218,10 +208,9 @@ func (r *run) rotMessages(s step) {
 		r.destroy("bit-rot", []file{f})
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.faults = append(r.faults, &fault{Fault: torture.Fault{
-			Cause: "bit-rot", Effects: effects, From: r.now(), To: forever,
-			Partitions: []torture.Partition{at},
-		}})
+		r.faults = append(r.faults, &fault{
+			Cause: "bit-rot", From: r.now(), To: forever, Partitions: []history.Partition{at},
+		})
 		return
 	}
 }
@@ -244,7 +233,7 @@ func frameAt(log []byte, offset int) []byte {
 
 // rottedIn returns "bit-rot" if a path belongs to a copy of a partition with a flipped bit, or "".
 func (r *run) rottedIn(path string) string {
-	holdsPath := func(at torture.Partition) bool {
+	holdsPath := func(at history.Partition) bool {
 		return strings.Contains(path, "topics/"+at.Topic) && strings.Contains(path, fmt.Sprintf("/p%05d", at.Index))
 	}
 	for _, f := range r.during(0, forever) {
@@ -268,7 +257,7 @@ func (r *run) checkFinding(p *process, line slog.Record) {
 
 // acceptLoss follows "Repair a node" in docs/operations/recovery.md. Only bit rot in that partition's
 // last frame may make it necessary.
-func (r *run) acceptLoss(p *process, at torture.Partition) {
+func (r *run) acceptLoss(p *process, at history.Partition) {
 	dir := fmt.Sprintf("topics/%s/p%05d", at.Topic, at.Index)
 	if r.rottedIn(dir) == "" || r.replicated(at.Topic) {
 		r.violation("%s refuses %v, whose files were not damaged or have other copies", p.name, at)
@@ -295,7 +284,7 @@ func shuffled[T any](s []T) []T {
 // isolate cuts a node off from all others, including those that join later. Clients still reach it.
 func (r *run) isolate(s step) {
 	m := r.victim(s)
-	defer r.end(r.begin("isolate", m, lostCommits))
+	defer r.end(r.begin("isolate", m))
 	for other := 'a'; other <= 'z'; other++ {
 		if string(other) != m.name {
 			r.net.cut(m.name, string(other), 1)
@@ -315,7 +304,7 @@ func (r *run) cutLink(s step) {
 		b = others[i]
 	}
 	for _, ends := range [][2]*machine{{a, b}, {b, a}} {
-		f := r.begin("cut-link", ends[0], lostCommits)
+		f := r.begin("cut-link", ends[0])
 		defer r.end(f)
 		r.mu.Lock()
 		f.peer = ends[1].name
@@ -345,10 +334,7 @@ func (r *run) awaitMember(m *machine) bool {
 func (r *run) replaceVolume(m *machine, s step, next func(old volume) volume) (old volume) {
 	var f *fault
 	r.bounce(m, r.anyEnd(s), func() {
-		f, old = r.begin(s.Kind, m, replaced), r.volumeOf(m)
-		r.mu.Lock()
-		f.Since = 0
-		r.mu.Unlock()
+		f, old = r.begin(s.Kind, m), r.volumeOf(m)
 		if v := next(old); v != old {
 			r.destroy(s.Kind, filesOf(old.disk))
 			r.mount(m, v)
@@ -407,7 +393,7 @@ func (r *run) restore(s step) {
 // correct metadata, or refuse to and work after "narad cluster restored".
 func (r *run) rotMetadata(s step) {
 	m := r.victim(s)
-	defer r.end(r.begin("raft-rot", m, torture.EndsLeases))
+	defer r.end(r.begin("raft-rot", m))
 	r.bounce(m, r.anyEnd(s), func() {
 		v := r.volumeOf(m)
 		path := shuffled(slices.DeleteFunc(realFiles(v), func(p string) bool { return !strings.HasSuffix(p, ".db") }))[0]
@@ -421,7 +407,7 @@ func (r *run) rotMetadata(s step) {
 		_, _, _, err := metaraft.Read(v.dir)
 		r.note("%s: byte %d of %s changes: %v", m.name, at, path, err)
 		if err != nil {
-			defer r.end(r.begin("restored", m, replaced))
+			defer r.end(r.begin("restored", m))
 			check(metaraft.MarkRestored(v.dir))
 		}
 	})
@@ -482,7 +468,7 @@ func (r *run) expectFenced(m *machine, v volume, what string) {
 
 func (r *run) readdress(s step) {
 	m := r.victim(s)
-	defer r.end(r.begin("new-address", m, lostCommits))
+	defer r.end(r.begin("new-address", m))
 	r.bounce(m, r.anyEnd(s), func() {
 		time.Sleep(s.For / 2)
 		r.mu.Lock()
@@ -513,10 +499,7 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 		if m != first {
 			r.powerOff(m)
 		}
-		f := r.begin("recover", m, replaced)
-		r.mu.Lock()
-		f.Since, faults = 0, append(faults, f)
-		r.mu.Unlock()
+		faults = append(faults, r.begin("recover", m))
 	}
 	r.era.Add(1)
 	time.Sleep(time.Second)
@@ -560,7 +543,7 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 // fails for long enough to leave it stuck.
 func (r *run) join(s step) {
 	m := r.addMachine()
-	defer r.end(r.begin("join", m, 0))
+	defer r.end(r.begin("join", m))
 	r.start(m)
 	if s.Variant%3 > 0 {
 		cut := step{At: r.now() - r.loaded, For: silentFor + 15*time.Second, Aim: atTarget, Node: s.Node}
@@ -602,7 +585,7 @@ func (r *run) other(m *machine) *process {
 // decommission removes a node. The monitor checks that it says why whenever it makes no progress.
 func (r *run) decommission(s step) {
 	m := r.leaver(s)
-	defer r.end(r.begin("decommission", m, 0))
+	defer r.end(r.begin("decommission", m))
 	path := "members/" + m.name + "/decommission"
 	request := func(method string) bool {
 		return r.await(method+" "+path, healTimeout, func() error {
@@ -641,7 +624,7 @@ func (r *run) decommission(s step) {
 // partition by then, the request must be refused and the node comes back.
 func (r *run) forget(s step) {
 	m := r.addMachine()
-	defer r.end(r.begin("join", m, 0))
+	defer r.end(r.begin("join", m))
 	release := m.control.hold()
 	r.start(m)
 	for until := r.now() + healTimeout; r.now() < until; time.Sleep(20 * time.Millisecond) {
@@ -670,7 +653,7 @@ func (r *run) forget(s step) {
 		r.awaitMember(m)
 		return
 	}
-	r.end(r.begin("forget", m, 0))
+	r.end(r.begin("forget", m))
 	r.destroy("forget", filesOf(r.volumeOf(m).disk))
 	r.mu.Lock()
 	r.machines = slices.DeleteFunc(slices.Clone(r.machines), func(o *machine) bool { return o == m })

@@ -122,7 +122,7 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 			r.evolveParent(i, pause)
 		}
 	})
-	repeat("redrive", func(i int, _ func()) { r.traffic.Redrive(1 + i%3) })
+	repeat("redrive", func(i int, _ func()) { r.traffic.Redrive(deadLetterTopic, 1+i%3) })
 	repeat("users", func(i int, _ func()) { r.revokeDuringPoll(i) })
 	repeat("sqs", func(i int, _ func()) { r.revokeKeyDuringPoll(i) })
 }
@@ -319,7 +319,7 @@ func (r *run) checkChild(c child) {
 			if !r.waive("copied after a detach", causeAmong(r.during(c.detaching-rejoinTime, m.Sent), "", outages)) {
 				r.violation("%s is in %s, which was detached at %v", name, c.name, c.unlinked)
 			}
-		case got == 0 && m.Accepted && m.Sent > c.linked && m.Resent < c.detaching-acceptTime:
+		case got == 0 && m.Accepted > 0 && m.Sent > c.linked && m.Resent < c.detaching-acceptTime:
 			// A detach waits only for a child that makes progress.
 			stuck := causeAmong(r.during(c.detaching-rejoinTime, c.unlinked), "", outages)
 			destroyed := !safe && r.waive("copy lost", r.destroyer(m.Payload))

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/sim/torture"
+	"narad/sim/history"
 )
 
 func (r *run) startsTracked() bool { return r.plan.has("tracked") && !r.plan.has("switch") }
@@ -19,7 +19,8 @@ func (r *run) operateTracked() {
 		r.switchToTracked()
 	}
 	if r.plan.has("spills") && r.now() < r.loaded+faultPeriod && !r.gaveUp.Load() {
-		r.traffic.SendDelayed(32, r.loaded+faultPeriod+10*time.Second-r.now(), r.rng(5))
+		r.traffic.SendDelayed(history.Partition{Topic: parent, Index: r.rng(5).IntN(partitions)},
+			32, r.loaded+faultPeriod+10*time.Second-r.now())
 	}
 }
 
@@ -28,7 +29,9 @@ func (r *run) operateTracked() {
 func (r *run) switchToTracked() {
 	time.Sleep(time.Duration(r.rng(4).Int64N(int64(faultPeriod / 2))))
 	defer r.operating.hold()()
-	s := torture.Retry()
+	tracked := r.plainTopic(parent).WithRetries(deadLetterTopic)
+	tracked.Start = r.now()
+	s := tracked.Spec()
 	patch := client.TopicPatch{
 		BackoffMs: s.BackoffMs, MaxDeliveries: &s.MaxDeliveries, DeadLetterTopic: &s.DeadLetterTopic,
 		DedupWindowMs: &s.DedupWindowMs,
@@ -46,7 +49,8 @@ func (r *run) switchToTracked() {
 		}
 		return nil
 	})
-	r.traffic.Track()
+	tracked.End = r.now()
+	r.traffic.SetTopic(tracked)
 	if r.remote != nil {
 		time.Sleep(2 * time.Second) // meanwhile the link must halt, and not strip any field
 		if err := r.remote.node.call("PATCH", "/v1/topics/"+remoteTopic, object{"tracked": true}); err != nil {
@@ -55,24 +59,22 @@ func (r *run) switchToTracked() {
 	}
 }
 
-// checkRetryCounters compares the metrics of all nodes with the history, and with the numbers of
-// duplicates and dead letters in the logs. A restart resets counters, so it explains a low count.
-func (r *run) checkRetryCounters(metrics []byte, t torture.Tracking, duplicates, letters int64) {
-	check := func(name string, want torture.Range, tooLow, tooHigh []string) {
-		got, causes := sum(metrics, name+`\{.*topic="torture-.*"\}`), tooHigh
-		if got < int64(want.Min) {
-			causes = append(tooLow, "crash", "power-loss", "stop", "stop with full-disk", "stop with disk-errors")
+// checkRetryCounters compares the metrics of all nodes with the numbers of duplicates and dead
+// letters in the logs. A restart resets counters, so it explains a low count.
+func (r *run) checkRetryCounters(metrics []byte, duplicates, letters int64) {
+	check := func(name string, want int64, tooLow ...string) {
+		got, causes := sum(metrics, name+`\{.*topic="torture-.*"\}`), divergences
+		if got < want {
+			causes = slices.Concat(causes, tooLow,
+				[]string{"crash", "power-loss", "stop", "stop with full-disk", "stop with disk-errors"})
 		}
-		if !want.Contains(got) && !r.waive(name+" differs", r.cause("", r.loaded, slices.Concat(causes, divergences))) {
-			r.violation("%s adds up to %d, but should be in %+v", name, got, want)
+		if got != want && !r.waive(name+" differs", r.cause("", r.loaded, causes)) {
+			r.violation("%s adds up to %d, but should be %d", name, got, want)
 		}
 	}
-	exactly := func(n int64) torture.Range { return torture.Range{Min: int(n), Max: int(n)} }
-	check("narad_duplicates_dropped_total", exactly(duplicates), nil, nil)
+	check("narad_duplicates_dropped_total", duplicates)
 	// A dead letter that is forwarded or stored again counts once.
-	check("narad_dead_letters_total", exactly(letters), slices.Concat(outages, []string{"move"}), nil)
-	// A lease whose response was lost between two nodes expires without a client knowing.
-	check("narad_message_failures_total", t.Failures, nil, outages)
+	check("narad_dead_letters_total", letters, append(slices.Clip(outages), "move")...)
 }
 
 // awaitNoDelays checks that the gauge of delayed messages returns to 0. An empty queue is not

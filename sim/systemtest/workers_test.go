@@ -11,16 +11,23 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/sim/torture"
+	"narad/sim/traffic"
 )
 
 // topics returns the topics of the traffic and of the workers.
 func (r *run) topics() []string {
 	names := r.traffic.Topics()
-	for _, spec := range r.traffic.JobTopics() {
+	for _, spec := range r.jobTopics() {
 		names = append(names, spec.Name)
 	}
 	return names
+}
+
+func (r *run) jobTopics() []client.TopicSpec {
+	if !r.plan.has("workers") {
+		return nil
+	}
+	return traffic.JobTopics(r.plainTopic(traffic.JobTopic).Topic)
 }
 
 // connectWorker returns a client with the default retries, for the nodes that are members now.
@@ -66,7 +73,7 @@ func (r *run) freeze(s step) {
 		return
 	}
 	h := m.process.Load().host
-	defer r.end(r.begin("freeze", m, lostCommits|torture.Freezes))
+	defer r.end(r.begin("freeze", m))
 	r.net.change(func() { h.frozen.Store(true) })
 	time.Sleep(s.For)
 	r.net.thaw(h)

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"math/rand/v2"
 	"net/url"
 	"slices"
 	"strings"
@@ -14,6 +14,7 @@ import (
 	"narad/client"
 	"narad/internal/testutil/testcluster"
 	"narad/sim/history"
+	"narad/sim/traffic"
 )
 
 // clusterRun is a run on several nodes. Each client request goes to a random running node.
@@ -23,12 +24,12 @@ type clusterRun struct {
 	servers map[*testcluster.Node]*server // the running nodes
 	// partitions lists every partition, and owned those of each node. owned is emptied when moves
 	// begin, because the owners are unknown from then on.
-	partitions []Partition
-	owned      map[string][]Partition
-	inGroup    map[int][]Partition // by replication group
-	figures    [][2]string
-	logs       []*testcluster.Process // every process ever started
-	healthy    bool                   // there has been no fault since awaitHealth
+	partitions []history.Partition
+	owned      map[string][]history.Partition
+	inGroup    map[int][]history.Partition // by replication group
+	workers    *traffic.Workers            // nil until they start
+	logs       []*testcluster.Process      // every process ever started
+	healthy    bool                        // there has been no fault since awaitHealth
 }
 
 // clusterSlack is how late a lease may expire in a cluster. A forwarded one begins only when its
@@ -51,14 +52,11 @@ func (r *run) runCluster() (*Report, error) {
 		return nil, err
 	}
 	c := &clusterRun{run: r, cluster: nodes, servers: map[*testcluster.Node]*server{}}
-	r.seen.evidence = &evidence{run: r, realTime: true}
-	r.seen.evidence.Replicated = func(string) bool { return r.Replicated }
-	r.seen.evidence.Header = history.Header{Nodes: r.Nodes, CrashWindow: r.Window, Slack: clusterSlack}
 	defer c.cleanUp()
 	if err := c.boot(nodes.Nodes...); err != nil {
 		return nil, err
 	}
-	load := func() error { return c.underLoad(func() error { return plan(c) }) }
+	load := func() error { return c.traffic.Load(func() error { return plan(c) }) }
 	for _, step := range []func() error{
 		c.spreadTopics, c.learnOwners, c.addBallast, load, c.drainJobs, c.drainTwice,
 	} {
@@ -68,20 +66,19 @@ func (r *run) runCluster() (*Report, error) {
 	}
 	if r.Replicated && r.Plan != Calm {
 		for _, p := range c.logs {
-			r.seen.evidence.Faults = append(r.seen.evidence.Faults, c.handovers(p.Log())...)
+			r.traffic.Declare(c.handovers(p.Log())...)
 		}
 	}
-	r.reportProgress("checking")
-	v := r.check(r.clock())
-	v.Shape = fmt.Sprintf("%d nodes, plan %s, %s", r.Nodes, r.Plan, v.Shape)
-	if r.Replicated {
-		v.Shape += ", three copies"
+	if n := r.report.Resumed; n > 0 {
+		c.figure("resumed leases", "%d were acked after their owner had restarted", n)
 	}
-	if v.Resumed = r.seen.resumed(); v.Resumed > 0 {
-		c.figure("resumed leases", "%d were acked after their owner had restarted", v.Resumed)
+	v := r.check()
+	if !v.Passed() {
+		// "narad-sim check" cannot ask the nodes, so it wants a drain that outlasts a lease.
+		err = r.traffic.Drain(func() error { time.Sleep(r.Visibility); return nil })
+		v.History = r.traffic.History()
 	}
-	v.Figures = c.figures
-	return v, nil
+	return v, err
 }
 
 // cleanUp stops the cluster and saves every process's log next to the data.
@@ -98,10 +95,6 @@ func (c *clusterRun) cleanUp() {
 	}
 }
 
-func (c *clusterRun) figure(name, format string, args ...any) {
-	c.figures = append(c.figures, [2]string{name, fmt.Sprintf(format, args...)})
-}
-
 // running returns the running nodes, in order.
 func (c *clusterRun) running() []*testcluster.Node {
 	return slices.DeleteFunc(slices.Clone(c.cluster.Nodes), func(n *testcluster.Node) bool {
@@ -110,7 +103,18 @@ func (c *clusterRun) running() []*testcluster.Node {
 }
 
 // publish gives the clients the list of running nodes.
-func (c *clusterRun) publish() { c.targets.Store(new(slices.Collect(maps.Values(c.servers)))) }
+func (c *clusterRun) publish() {
+	var nodes []traffic.Node
+	for _, l := range c.servers {
+		nodes = append(nodes, c.node(l))
+	}
+	c.traffic.SetNodes(nodes...)
+}
+
+func (c *clusterRun) anyClient() *client.Client {
+	nodes := c.running()
+	return c.servers[nodes[rand.IntN(len(nodes))]].client
+}
 
 // boot starts nodes, and lets clients use each one when it is ready.
 func (c *clusterRun) boot(nodes ...*testcluster.Node) error {
@@ -137,17 +141,17 @@ func (c *clusterRun) boot(nodes ...*testcluster.Node) error {
 }
 
 // end stops or kills a node. Clients keep sending to it until it has exited.
-func (c *clusterRun) end(n *testcluster.Node, how faultKind) (err error) {
+func (c *clusterRun) end(n *testcluster.Node, how history.FaultKind) (err error) {
 	l, from := c.servers[n], c.clock()
 	if !n.Running() {
 		return fmt.Errorf("torture: %s exited unexpectedly:\n%s", n.ID, l.process.Log())
 	}
 	l.ending.Store(true)
-	if how == killed {
-		c.killed++
+	if how == history.Crash {
+		c.report.Kills++
 		err = n.Kill()
 	} else {
-		c.stopped++
+		c.report.Stops++
 		err = n.Stop()
 	}
 	c.noteFault(how, n.ID, from)
@@ -160,61 +164,27 @@ func (c *clusterRun) end(n *testcluster.Node, how faultKind) (err error) {
 	return err
 }
 
-// faultKind is a fault that a plan injects.
-type faultKind string
-
-const (
-	killed  faultKind = "kill"
-	stopped faultKind = "stop"
-	frozen  faultKind = "freeze"
-	moving  faultKind = "moves"
-	cutOff  faultKind = "network partition"
-)
-
 // cutLinger is how long a link may stay silent after a network partition heals, while TCP backs
 // off.
 const cutLinger = 10 * time.Second
 
-// noteFault records a fault that ends now.
-func (c *clusterRun) noteFault(kind faultKind, node string, from time.Duration) {
-	e := c.seen.evidence
-	e.Faults = append(e.Faults, c.effectsOf(kind, node, from, c.clock())...)
+// noteFault declares a fault that ends now. A fault of one node affects only its own partitions.
+func (c *clusterRun) noteFault(kind history.FaultKind, node string, from time.Duration) {
+	f := history.Fault{Kind: kind, Start: from, End: c.clock(), Partitions: c.partitions}
+	switch {
+	case c.Replicated:
+		c.traffic.Declare(c.withThreeCopies(f)...)
+	case kind == history.Cut:
+		f.End += cutLinger
+		c.traffic.Declare(f)
+	case kind == history.Move:
+		c.traffic.Declare(f)
+	default:
+		f.Node, f.Partitions = node, append([]history.Partition{}, c.owned[node]...) // nil stands for all
+		c.traffic.Declare(f)
+	}
 	c.healthy = false
 	c.reportProgress("under load")
-}
-
-// effectsOf returns what the delivery contract allows after a fault.
-func (c *clusterRun) effectsOf(kind faultKind, node string, from, to time.Duration) []Fault {
-	if c.Replicated {
-		return []Fault{c.replicatedEffects(kind, from, to)}
-	}
-	onOwned := Fault{Cause: string(kind), Node: node, Partitions: c.owned[node], From: from, To: to}
-	onAll := onOwned
-	onAll.Node, onAll.Partitions = "", c.partitions
-
-	switch kind {
-	case stopped:
-		onOwned.Kind, onOwned.Effects = history.Stop, EndsLeases
-		onOwned.certain, onOwned.saves = true, true
-		return []Fault{onOwned}
-	case killed:
-		onOwned.Kind, onOwned.Effects = history.Crash, EndsLeases|UndoesAcks
-		onOwned.certain = true
-		onOwned.Since = from - c.Window
-		// The node was also committing the messages that it had accepted, to any partition.
-		onAll.Effects = HidesCommits | Unavailable
-		return []Fault{onOwned, onAll}
-	case cutOff:
-		onAll.Kind, onAll.Effects = history.Cut, HidesCommits|Unavailable
-		onAll.linger = cutLinger
-	case frozen:
-		onOwned.Kind, onOwned.Effects = history.Pause, Freezes
-		onAll.Effects = HidesCommits | Unavailable
-		return []Fault{onOwned, onAll}
-	case moving:
-		onAll.Kind, onAll.Effects = history.Move, EndsLeases|RepeatsForwards
-	}
-	return []Fault{onAll}
 }
 
 // await waits until check returns nil.
@@ -233,7 +203,7 @@ func (c *clusterRun) eachPartition(
 	topics []string, visit func(topic string, p client.PartitionStats) error,
 ) error {
 	for _, topic := range topics {
-		t, err := c.now().client.Topic(context.Background(), topic)
+		t, err := c.anyClient().Topic(context.Background(), topic)
 		for _, p := range t.PartitionStats {
 			err = errors.Join(err, visit(t.Name, p))
 		}
@@ -248,9 +218,9 @@ func (c *clusterRun) eachPartition(
 // election can happen at any time, during which a node that lacks a topic returns 503.
 func (c *clusterRun) spreadTopics() error {
 	return await("the topics", testcluster.Timeout, func() error {
-		err := c.createTopics()
+		err := c.createTopics(c.anyClient())
 		for _, l := range c.servers {
-			for _, topic := range c.topics() {
+			for _, topic := range c.traffic.Topics() {
 				if err == nil {
 					_, err = l.client.Topic(context.Background(), topic)
 				}
@@ -267,10 +237,10 @@ func (c *clusterRun) learnOwners() error {
 	}
 	return await("the owners", testcluster.Timeout, func() error {
 		c.partitions = nil
-		c.owned = map[string][]Partition{}
-		c.inGroup = map[int][]Partition{}
-		return c.eachPartition(c.topics(), func(topic string, p client.PartitionStats) error {
-			partition := Partition{topic, p.Index}
+		c.owned = map[string][]history.Partition{}
+		c.inGroup = map[int][]history.Partition{}
+		return c.eachPartition(c.traffic.Topics(), func(topic string, p client.PartitionStats) error {
+			partition := history.Partition{Topic: topic, Index: p.Index}
 			c.partitions = append(c.partitions, partition)
 			c.owned[p.Owner] = append(c.owned[p.Owner], partition)
 			if r := p.Replication; r != nil {
@@ -288,13 +258,13 @@ func (c *clusterRun) drainTwice() error {
 	if err := c.drain(); err != nil {
 		return err
 	}
-	nodes, underLoad := c.running(), c.stopped
+	nodes, underLoad := c.running(), c.report.Stops
 	for _, n := range nodes {
-		if err := c.end(n, stopped); err != nil {
+		if err := c.end(n, history.Stop); err != nil {
 			return err
 		}
 	}
-	c.stopped = underLoad
+	c.report.Stops = underLoad
 	if err := c.boot(nodes...); err != nil {
 		return err
 	}
@@ -303,32 +273,12 @@ func (c *clusterRun) drainTwice() error {
 
 // drain consumes until the nodes report that no messages are left.
 func (c *clusterRun) drain() error {
-	return c.draining(drainWait, func() error {
+	return c.traffic.Drain(func() error {
 		return await("an empty queue", testcluster.Timeout+c.Visibility, func() error {
-			return c.isEmpty(c.topics()...)
+			return c.isEmpty(c.traffic.Topics()...)
 		})
 	})
 }
-
-// draining runs consumers that ack everything but poison, until done returns.
-func (r *run) draining(wait time.Duration, done func() error) error {
-	r.halt.Store(false)
-	defer r.clients.Wait()
-	defer r.halt.Store(true)
-	topics := r.topics()
-	for i := range max(r.Consumers, len(topics)) {
-		r.clients.Go(func() {
-			for drainer := (consumer{run: r}); !r.halt.Load(); {
-				if d, got := drainer.consume(context.Background(), topics[i%len(topics)], wait); got {
-					r.finish(d)
-				}
-			}
-		})
-	}
-	return done()
-}
-
-const drainWait = 200 * time.Millisecond
 
 // isEmpty looks twice, because a dead letter can leave its source after the check of the WALs.
 func (c *clusterRun) isEmpty(topics ...string) error {

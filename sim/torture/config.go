@@ -12,7 +12,7 @@ import (
 type Config struct {
 	Binary string // path of the narad binary
 	Dir    string // the server's working directory, which holds its data
-	Seed   uint64 // seeds the clients and the faults; timing is not reproducible
+	Seed   uint64 // seeds the faults; the clients and the timing are not reproducible
 
 	Kills      int           // default 200
 	Topics     int           // default 3
@@ -21,18 +21,13 @@ type Config struct {
 	Consumers  int           // default 64
 	Visibility time.Duration // default 1.5 s
 	Rate       int           // target produce rate, in messages per second; default 800
-	// Producers pause while more than Backlog messages are unacked. The default is 2000.
-	Backlog int
-	Pauses  bool // occasionally pause the server with SIGSTOP
+	Pauses     bool          // occasionally pause the server with SIGSTOP
 	// Stops ends a third of the processes with SIGTERM under load, which must not lose any ack.
 	Stops      bool
 	FaultyDisk bool // inject disk faults; needs FUSE (package faultdisk)
 
-	// Tracked is how many of the topics are tracked, with the settings of [Retry]. Their messages
-	// have IDs, headers and delays, and producers repeat those with an ID.
+	// Tracked is how many of the topics are tracked, with retries and a dead-letter topic.
 	Tracked int
-	// One in Poison of their messages fails at every delivery; default 100, negative for none.
-	Poison int
 
 	// Prompt makes consumers ack every message but the poison immediately. Otherwise they nack,
 	// forget or hold some.
@@ -40,10 +35,6 @@ type Config struct {
 
 	// Bursts adds many simultaneous produces and acks on one client, which merges them.
 	Bursts bool
-	// Workers adds the [Workers] to a [Traffic]. The plan [Deploy] implies it.
-	Workers bool
-	// Queue adds SQS clients and their [QueueTopic] to a [Traffic].
-	Queue bool
 
 	// Nodes is 3 or more for a cluster. Pauses and FaultyDisk only apply to a single node, and the
 	// next four fields only to a cluster.
@@ -71,16 +62,11 @@ type Progress struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.Plan = cmp.Or(c.Plan, Storm)
+	c.Plan, c.Nodes = cmp.Or(c.Plan, Storm), max(c.Nodes, 1)
 	if c.Plan == Calm {
 		c.Prompt, c.Visibility = true, max(c.Visibility, testcluster.Timeout) // so that no lease expires
-		c.Poison = -1
-	}
-	if c.Nodes > 1 && c.Plan == Deploy {
-		c.Workers = true
 	}
 	c.Replicated = c.Replicated || c.Plan == Wipe
-	c.Poison = cmp.Or(c.Poison, 100)
 	c.Kills = cmp.Or(c.Kills, 200)
 	c.Topics = cmp.Or(c.Topics, 3)
 	c.Partitions = cmp.Or(c.Partitions, 6)
@@ -88,7 +74,6 @@ func (c Config) withDefaults() Config {
 	c.Consumers = cmp.Or(c.Consumers, 64)
 	c.Visibility = cmp.Or(c.Visibility, 1500*time.Millisecond)
 	c.Rate = cmp.Or(c.Rate, 800)
-	c.Backlog = cmp.Or(c.Backlog, 2000)
 	c.Window = cmp.Or(c.Window, 2100*time.Millisecond)
 	return c
 }

@@ -1,7 +1,6 @@
 package torture
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,7 +8,6 @@ import (
 	"syscall"
 	"time"
 
-	"narad/client"
 	"narad/internal/testutil/testcluster"
 	"narad/sim/faultdisk"
 	"narad/sim/history"
@@ -29,14 +27,13 @@ func (r *run) mountDisk() (err error) {
 	return err
 }
 
-// failDisk makes the disk fail for a while under load. It returns the time for which acks may not
-// have reached the disk.
-func (r *run) failDisk() time.Duration {
+// failDisk makes the disk fail for a while under load.
+func (r *run) failDisk() {
 	r.diskFailed.Store(true)
 	// The process may be paused. An error only means that it has exited.
-	r.now().process.Thaw()
+	r.current.process.Thaw()
 	began := r.clock()
-	duration := 100*time.Millisecond + below(r.rng, time.Second)
+	duration := 100*time.Millisecond + r.below(time.Second)
 
 	what := ""
 	switch r.rng.IntN(4) {
@@ -62,42 +59,17 @@ func (r *run) failDisk() time.Duration {
 	if what == "full" {
 		r.awaitProduce()
 	}
-	return r.noteLocalFault(history.Stall, began)
+	r.declare(history.Stall, began)
 }
 
 // awaitProduce checks that a server accepts messages again after its disk was full, without a
 // restart.
 func (r *run) awaitProduce() {
-	l := r.now()
-	deadline := time.Now().Add(testcluster.Timeout)
-	for {
-		m, number := r.newMessage(r.rng)
-		call := r.clock()
-		err := l.client.Produce(context.Background(), m)
-		r.noteProduce(l, call, err, number)
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			r.mu.Lock()
-			r.violations = append(r.violations,
-				fmt.Sprintf("produces still fail %v after disk space was freed: %v",
-					testcluster.Timeout, err))
-			r.mu.Unlock()
-			return
-		}
-		time.Sleep(20 * time.Millisecond)
+	err := await("a produce to succeed", testcluster.Timeout, func() error {
+		_, err := r.traffic.Send(history.Partition{Topic: topicName(0)})
+		return err
+	})
+	if err != nil {
+		r.traffic.Object("AVL-02", "after disk space was freed: %v", err)
 	}
-}
-
-// outcomeOf returns the outcome of a produce.
-func outcomeOf(err error) outcome {
-	var e *client.Error
-	switch {
-	case err == nil:
-		return ok
-	case errors.As(err, &e) && e.Unsent:
-		return refused
-	}
-	return unknown
 }

@@ -4,15 +4,11 @@
 // API.
 //
 // A cluster follows a [Plan] that kills, stops, freezes, partitions, wipes or replaces its nodes.
-// [Workers] run jobs through client.Work meanwhile, and have checks of their own (jobs.go).
 //
 // SIGKILL leaves all written data in the page cache. Power losses are covered by the simulator and
 // by sim/crash.
 //
-// A run records requests and responses (observed.go), and gives them to [history.Check] with its
-// faults (history.go). That judges loss, acks, leases and delays. Torture has rules of its own for
-// what needs more knowledge: failure counts and dead letters (retries.go), second copies, and
-// handles after a restart. In a cluster, those are excused only by a recorded [Fault] whose effects
-// allow it (evidence.go). [Traffic] offers the same clients and checks to a caller that runs its
-// own cluster.
+// The clients are those of package traffic, and the history that they record is their judge. This
+// package injects the faults and declares them. It also checks what only the owner of the processes
+// knows: their exit statuses, their logs, and whether a request may fail at that moment (status.go).
 package torture

@@ -27,19 +27,18 @@ func (r *run) killAll() error {
 // killOnce lets the load run, kills the server and starts a new one. Most processes are
 // short-lived, but some run long enough to expose the loss of an old ack.
 func (r *run) killOnce(n int) error {
-	duration := 100*time.Millisecond + below(r.rng, 900*time.Millisecond)
+	duration := 100*time.Millisecond + r.below(900*time.Millisecond)
 	if n%4 == 2 {
-		duration = r.Window + 500*time.Millisecond + below(r.rng, time.Second)
+		duration = r.Window + 500*time.Millisecond + r.below(time.Second)
 	}
-	stopped, err := r.live(duration)
-	if err != nil {
+	if err := r.live(duration); err != nil {
 		return err
 	}
 	if r.disk != nil && r.rng.IntN(2) == 0 {
-		stopped += r.failDisk()
+		r.failDisk()
 	}
 
-	if err := r.end(stopped); err != nil {
+	if err := r.end(); err != nil {
 		return err
 	}
 	for r.rng.IntN(3) == 0 { // some recoveries are killed as well
@@ -51,116 +50,97 @@ func (r *run) killOnce(n int) error {
 }
 
 // end terminates the current process with SIGKILL or, if Stops is set, sometimes with SIGTERM.
-func (r *run) end(stopped time.Duration) error {
-	p := r.now().process
-	if p.Ended() {
-		return fmt.Errorf("torture: process %d exited unexpectedly:\n%s", r.now().number, p.Log())
+func (r *run) end() (err error) {
+	p := r.current.process
+	switch {
+	case p.Ended():
+		return fmt.Errorf("torture: the server exited unexpectedly:\n%s", p.Log())
+	case r.Stops && r.rng.IntN(3) == 0:
+		r.report.Stops++
+		err = r.terminate()
+	default:
+		r.report.Kills++
+		err = r.kill(p)
 	}
+	defer r.diskFailed.Store(false)
+	return errors.Join(err, r.checkLog())
+}
 
-	d := death{at: r.clock(), stopped: stopped, diskFailed: r.diskFailed.Load()}
-	if r.Stops && r.rng.IntN(3) == 0 {
-		code, err := r.terminate()
-		if err != nil {
-			return err
-		}
-		d.asked, d.graceful = true, code == 0
-		r.stopped++
-	} else {
-		if err := p.Kill(); err != nil {
-			return err
-		}
-		r.killed++
+// checkLog returns an error if the current process has logged one that its disk does not explain.
+func (r *run) checkLog() error {
+	if lines := r.current.process.ErrorLines(r.diskFailed.Load()); len(lines) > 0 {
+		return fmt.Errorf("torture: the server logged errors: %s", lines[:min(len(lines), 5)])
 	}
-	r.died(d)
-
-	if lines := p.ErrorLines(r.diskFailed.Load()); len(lines) > 0 {
-		return fmt.Errorf("torture: process %d logged errors: %s",
-			r.now().number, lines[:min(len(lines), 5)])
-	}
-	r.diskFailed.Store(false)
 	return nil
 }
 
 // terminate stops the current process with SIGTERM. It may only exit with an error if the disk
-// failed.
-func (r *run) terminate() (code int, err error) {
-	p := r.now().process
-	r.stopping.Store(true)
-	defer r.stopping.Store(false)
+// failed, and that counts as a crash.
+func (r *run) terminate() error {
+	p, from := r.current.process, r.clock()
+	r.current.ending.Store(true)
 	// SIGCONT follows, because the process may be paused.
 	if err := errors.Join(p.Signal(syscall.SIGTERM), p.Thaw()); err != nil {
-		return 0, fmt.Errorf("torture: %w", err)
+		return fmt.Errorf("torture: %w", err)
 	}
-	code, err = p.Wait()
-	if err == nil && code != 0 && !r.diskFailed.Load() {
-		err = fmt.Errorf("torture: graceful stop exited with status %d:\n%s", code, p.Log())
+	switch code, err := p.Wait(); {
+	case err != nil:
+		return err
+	case code == 0:
+		r.declare(history.Stop, from)
+	case r.diskFailed.Load():
+		r.declare(history.Crash, from)
+	default:
+		return fmt.Errorf("torture: graceful stop exited with status %d:\n%s", code, p.Log())
 	}
-	return code, err
+	return nil
 }
 
-// live lets the server run for the given duration, sometimes pausing it. It returns the time spent
-// paused.
-func (r *run) live(duration time.Duration) (stopped time.Duration, err error) {
+// live lets the server run for the given duration, sometimes pausing it.
+func (r *run) live(duration time.Duration) error {
 	if !r.Pauses || r.rng.IntN(5) > 0 {
 		time.Sleep(duration)
-		return 0, nil
+		return nil
 	}
-	before := below(r.rng, duration)
+	before := r.below(duration)
 	time.Sleep(before)
 
-	p := r.now().process
-	began := r.clock()
+	p, began := r.current.process, r.clock()
 	if err := p.Freeze(); err != nil {
-		return 0, fmt.Errorf("torture: %w", err)
+		return fmt.Errorf("torture: %w", err)
 	}
-	time.Sleep(below(r.rng, 500*time.Millisecond))
-	r.pauses++
-	if r.rng.IntN(2) == 0 {
-		return r.noteLocalFault(history.Pause, began), nil // the process is killed while it is paused
+	time.Sleep(r.below(500 * time.Millisecond))
+	r.report.Pauses++
+	if r.rng.IntN(2) == 0 { // the process is killed while it is paused
+		r.declare(history.Pause, began)
+		return nil
 	}
 	if err := p.Thaw(); err != nil {
-		return 0, fmt.Errorf("torture: %w", err)
+		return fmt.Errorf("torture: %w", err)
 	}
-	stopped = r.noteLocalFault(history.Pause, began)
+	r.declare(history.Pause, began)
 	time.Sleep(duration - before)
-	return stopped, nil
+	return nil
 }
 
-// killStarting starts a server and kills it without waiting for it to be ready.
+// killStarting starts a server and kills it without waiting for it to be ready. That is a crash all
+// the same, which may end the leases that its predecessor has saved.
 func (r *run) killStarting() error {
 	p, err := r.start()
 	if err != nil {
 		return err
 	}
-	time.Sleep(below(r.rng, 40*time.Millisecond))
+	time.Sleep(r.below(40 * time.Millisecond))
 	r.starting++
-	return r.killUnused(p)
+	return r.kill(p)
 }
 
-// killUnused kills a process that has had no request. That is a crash all the same, which may end
-// the leases that its predecessor has saved.
-func (r *run) killUnused(p *testcluster.Process) error {
-	defer r.noteLocalFault(history.Crash, r.clock())
+func (r *run) kill(p *testcluster.Process) error {
+	defer r.declare(history.Crash, r.clock())
 	return p.Kill()
 }
 
-// noteLocalFault records a fault of the single node that ends now, and returns its length.
-func (r *run) noteLocalFault(kind history.FaultKind, from time.Duration) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	f := history.Fault{Kind: kind, Start: from, End: r.clock()}
-	r.seen.faults = append(r.seen.faults, f)
-	return f.End - f.Start
-}
-
-// died records the current process's exit.
-func (r *run) died(d death) {
-	kind := history.Crash
-	if d.graceful {
-		kind = history.Stop
-	}
-	d.over = d.at + r.noteLocalFault(kind, d.at)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.seen.deaths = append(r.seen.deaths, d)
+// declare records a fault of the single node that ends now.
+func (r *run) declare(kind history.FaultKind, from time.Duration) {
+	r.traffic.Declare(history.Fault{Kind: kind, Start: from, End: r.clock()})
 }

@@ -1,7 +1,6 @@
 package torture
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +10,8 @@ import (
 
 	"narad/client"
 	"narad/internal/testutil/testcluster"
+	"narad/sim/history"
+	"narad/sim/traffic"
 )
 
 // Plan names the faults to inject into a cluster.
@@ -24,7 +25,7 @@ const (
 	Storm   Plan = "storm"   // Config.Kills random kills, stops and network partitions
 	Replace Plan = "replace" // each original node is replaced by a new one and decommissioned
 	Churn   Plan = "churn"   // each node in turn is killed, and then as for Replace
-	Deploy  Plan = "deploy"  // each node in turn is frozen, while the [Workers] are redeployed
+	Deploy  Plan = "deploy"  // each node in turn is frozen, while the [traffic.Workers] are redeployed
 	Wipe    Plan = "wipe"    // Config.Kills nodes lose their disks, amid freezes, cuts and kills
 )
 
@@ -48,14 +49,9 @@ func (p Plan) CutsLinks() bool { return p == Storm || p == Wipe }
 // flow waits until clients have acked that many seconds' worth of messages at the target rate, so
 // that a slow machine does not weaken the test.
 func (c *clusterRun) flow(seconds float64) error {
-	acked := func() int {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.acked
-	}
-	want := acked() + int(seconds*float64(c.Rate))
+	want := c.traffic.Counts().Acked + int(seconds*float64(c.Rate))
 	return await("messages to flow", 2*testcluster.Timeout, func() error {
-		if left := want - acked(); left > 0 {
+		if left := want - c.traffic.Counts().Acked; left > 0 {
 			return fmt.Errorf("%d acks are missing", left)
 		}
 		return nil
@@ -70,11 +66,13 @@ func (c *clusterRun) rolling() error {
 			return err
 		}
 		held := c.takeLeases()
-		if err := c.bounce(stopped, time.Second, n); err != nil {
+		if err := c.bounce(history.Stop, time.Second, n); err != nil {
 			return err
 		}
-		for _, d := range held {
-			c.finish(d)
+		for _, l := range held {
+			if c.traffic.Finish(l) && !c.Replicated && slices.Contains(c.owned[n.ID], l.Partition) {
+				c.report.Resumed++
+			}
 		}
 		if c.Replicated { // as an operator would, so that each group keeps its majority
 			if err := c.awaitHealth(); err != nil {
@@ -87,14 +85,11 @@ func (c *clusterRun) rolling() error {
 
 // takeLeases consumes a few messages for each partition, as jobs that run through a restart. The
 // ordinary consumers seldom hold a lease for that long.
-func (c *clusterRun) takeLeases() []delivery {
-	batches := make([][]delivery, 4*c.Topics*c.Partitions)
+func (c *clusterRun) takeLeases() []traffic.Lease {
+	batches := make([][]traffic.Lease, 4*c.Topics*c.Partitions)
 	var consumers sync.WaitGroup
 	for i := range batches {
-		consumers.Go(func() {
-			worker := consumer{run: c.run}
-			batches[i] = worker.consumeUpTo(context.Background(), topicName(i%c.Topics), 1, time.Second)
-		})
+		consumers.Go(func() { batches[i] = c.traffic.Take(topicName(i % c.Topics)) })
 	}
 	consumers.Wait()
 	return slices.Concat(batches...)
@@ -102,7 +97,7 @@ func (c *clusterRun) takeLeases() []delivery {
 
 func (c *clusterRun) churn() error {
 	for _, n := range c.shuffled() {
-		if err := errors.Join(c.flow(1), c.bounce(killed, c.below(time.Second), n)); err != nil {
+		if err := errors.Join(c.flow(1), c.bounce(history.Crash, c.below(time.Second), n)); err != nil {
 			return err
 		}
 	}
@@ -114,7 +109,7 @@ func (c *clusterRun) deploy() error {
 	for _, n := range c.running() {
 		urls = append(urls, n.URL())
 	}
-	c.startWorkers(func() *client.Client {
+	c.workers = c.traffic.StartWorkers(c.Visibility, func() *client.Client {
 		to, _ := client.New(strings.Join(urls, ","), client.Options{}) // boot has used each URL
 		return to
 	})
@@ -132,16 +127,22 @@ func (c *clusterRun) drainJobs() error {
 		return nil
 	}
 	c.workers.Finish()
-	defer c.workers.Stop()
-	return await("the last job", 2*testcluster.Timeout, func() error {
-		return c.isEmpty(jobTopic, deadJobTopic)
+	err := await("the last job", 2*testcluster.Timeout, func() error {
+		return c.isEmpty(traffic.JobTopic, traffic.DeadJobTopic)
 	})
+	c.workers.Stop()
+	j := c.workers.Check(true, func(string) bool { return false })
+	c.report.Jobs = j
+	c.figure("jobs", "%d accepted, %d completed, %d dead-lettered", j.Accepted, j.Completed, j.Dead)
+	c.figure("deploys", "%d, which interrupted %d handlers; %d lost their lease",
+		j.Deploys, j.Interrupted, j.LostLeases)
+	return err
 }
 
 // freeze pauses a node with SIGSTOP.
 func (c *clusterRun) freeze(n *testcluster.Node, d time.Duration) error {
-	defer c.noteFault(frozen, n.ID, c.clock())
-	c.pauses++
+	defer c.noteFault(history.Pause, n.ID, c.clock())
+	c.report.Pauses++
 	if err := n.Process().Freeze(); err != nil {
 		return err
 	}
@@ -150,7 +151,7 @@ func (c *clusterRun) freeze(n *testcluster.Node, d time.Duration) error {
 }
 
 // bounce stops or kills nodes, and restarts them after a delay.
-func (c *clusterRun) bounce(how faultKind, down time.Duration, nodes ...*testcluster.Node) error {
+func (c *clusterRun) bounce(how history.FaultKind, down time.Duration, nodes ...*testcluster.Node) error {
 	for _, n := range nodes {
 		if err := c.end(n, how); err != nil {
 			return err
@@ -170,7 +171,7 @@ func (c *clusterRun) shuffled() []*testcluster.Node {
 func (c *clusterRun) outage() error {
 	victims := c.shuffled()[1:]
 	for _, n := range victims {
-		if err := errors.Join(c.flow(0.5), c.end(n, killed)); err != nil {
+		if err := errors.Join(c.flow(0.5), c.end(n, history.Crash)); err != nil {
 			return err
 		}
 		began := time.Now()
@@ -183,32 +184,17 @@ func (c *clusterRun) outage() error {
 	return errors.Join(c.flow(0.5), c.boot(victims...))
 }
 
-// sendTo produces a new message to a partition of a node.
-func (c *clusterRun) sendTo(down *testcluster.Node) (number int, result outcome) {
-	m, number := c.newMessage(c.rng)
-	m.NoDedup = true // or else it would wait for that node
-	c.mu.Lock()
-	c.seen.idempotent[number] = false
-	c.mu.Unlock()
-	for p := range c.Partitions {
-		if slices.Contains(c.owned[down.ID], Partition{m.Topic, p}) {
-			m.Partition = &p
-		}
-	}
-	return number, c.send(m, number)
-}
-
 // sendAround produces to a partition of a node that is down, and waits for the delivery.
 func (c *clusterRun) sendAround(down *testcluster.Node) error {
-	number, result := c.sendTo(down)
+	owned := c.owned[down.ID]
+	at := owned[len(owned)-1] // the dead-letter topic comes first
+	name, err := c.traffic.Send(at)
 	return await("a rerouted message", testcluster.Timeout, func() error {
-		if result != ok { // send has already checked the failure
-			number, result = c.sendTo(down)
+		if err != nil { // mayFail has judged it
+			name, err = c.traffic.Send(at)
 		}
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		ofMessage := func(d delivery) bool { return d.message == number }
-		if !slices.ContainsFunc(c.seen.deliveries, ofMessage) {
+		delivers := func(call history.Call) bool { return call.Op == history.Deliver && call.Message == name }
+		if !slices.ContainsFunc(c.traffic.History().Calls, delivers) {
 			return client.ErrEmpty
 		}
 		return nil
@@ -223,21 +209,17 @@ func (c *clusterRun) storm() (err error) {
 		case n < 4 && c.Network != nil:
 			err = c.cut(nodes[0], nodes[1:2+c.rng.IntN(len(nodes)-1)], c.faultDuration())
 		case n < 6 && c.Stops:
-			err = c.bounce(stopped, c.faultDuration(), nodes[0])
+			err = c.bounce(history.Stop, c.faultDuration(), nodes[0])
 		case n < 7:
-			err = c.bounce(killed, c.faultDuration(), nodes[:2]...)
+			err = c.bounce(history.Crash, c.faultDuration(), nodes[:2]...)
 		default:
-			err = c.bounce(killed, c.faultDuration(), nodes[0])
+			err = c.bounce(history.Crash, c.faultDuration(), nodes[0])
 		}
 	}
 	if c.Network != nil {
-		c.figure("cuts", "%d, by %v", c.cuts, c.Network)
+		c.figure("cuts", "%d, by %v", c.report.Cuts, c.Network)
 	}
 	return err
-}
-
-func (c *clusterRun) below(d time.Duration) time.Duration {
-	return below(c.rng, d)
 }
 
 // faultDuration picks a duration that ends before a reroute, after it, or after the node is marked
@@ -254,8 +236,8 @@ func (c *clusterRun) faultDuration() time.Duration {
 
 // cut temporarily blocks traffic between a node and others, in one or both directions.
 func (c *clusterRun) cut(n *testcluster.Node, others []*testcluster.Node, d time.Duration) error {
-	defer c.noteFault(cutOff, n.ID, c.clock())
-	c.cuts++
+	defer c.noteFault(history.Cut, n.ID, c.clock())
+	c.report.Cuts++
 	way := c.rng.IntN(4)
 	set := func(cut bool) (err error) {
 		for _, other := range others {

@@ -12,6 +12,7 @@ import (
 
 	"narad/client"
 	"narad/internal/testutil/testcluster"
+	"narad/sim/history"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 // replace swaps each original node for a new one, up to Config.Kills of them.
 func (c *clusterRun) replace() error {
 	c.owned = nil // a node that has handed over its partitions takes no leases with it when it stops
-	defer c.noteFault(moving, "", c.clock())
+	defer c.noteFault(history.Move, "", c.clock())
 	for _, old := range c.running()[:min(c.Kills, c.Nodes)] {
 		began := time.Now()
 		if err := errors.Join(c.flow(0.5), c.join()); err != nil {
@@ -45,10 +46,11 @@ func (c *clusterRun) replace() error {
 // spent moving. Its resolution is 100 ms.
 func (c *clusterRun) produceRates(moves [][2]time.Duration) (beside, without, seconds float64) {
 	const step = 100 * time.Millisecond
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	var sent, took [2]float64 // without a move, and with one
-	rest := c.seen.sentAt
+	var rest []time.Duration
+	for _, m := range c.traffic.Messages() {
+		rest = append(rest, m.Sent)
+	}
 	for at := rest[0]; len(rest) > 0; at += step {
 		i := 0
 		underWay := func(m [2]time.Duration) bool { return m[0] <= at && at < m[1] }
@@ -70,7 +72,7 @@ func (c *clusterRun) addBallast() error {
 	for i := range int(c.Ballast / ballastMessage) {
 		partition := i / c.Topics % c.Partitions
 		m := client.Outgoing{Topic: topicName(i % c.Topics), Partition: &partition, Payload: payload}
-		if err := produceAndAck(c.now().client, m); err != nil {
+		if err := produceAndAck(c.anyClient(), m); err != nil {
 			return fmt.Errorf("torture: ballast: %w", err)
 		}
 	}
@@ -125,7 +127,7 @@ func (c *clusterRun) decommission(n *testcluster.Node) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(c.end(n, stopped), n.Wipe(), c.awaitBalance())
+	return errors.Join(c.end(n, history.Stop), n.Wipe(), c.awaitBalance())
 }
 
 // awaitBalance waits until every running node is a voter with its share of partitions, and none is
@@ -134,7 +136,7 @@ func (c *clusterRun) awaitBalance() error {
 	if c.Replicated {
 		return c.awaitHealth()
 	}
-	share := (len(c.topics()) + len(c.jobTopics())) * c.Partitions / len(c.servers)
+	share := len(c.specs()) * c.Partitions / len(c.servers)
 	return await("a balanced cluster", moveTimeout, func() error {
 		members, err := c.members()
 		if err != nil {

@@ -10,12 +10,14 @@ import (
 	"math/rand/v2"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"narad/internal/testutil/testcluster"
 	"narad/sim/history"
+	"narad/sim/traffic"
 )
 
 const (
@@ -24,8 +26,7 @@ const (
 	// longestDisturbance is long enough for an election, and for the old leader to step down.
 	longestDisturbance = 4 * time.Second
 	probeEvery         = 50 * time.Millisecond
-	// probeCount is more than one because a message may have a delay.
-	probeCount = 8
+	probeCount         = 8
 	// logLag is how long after an event a busy node may write it to its log.
 	logLag = 2 * time.Second
 )
@@ -61,7 +62,7 @@ func (c *clusterRun) wipe() error {
 		case 0:
 			err = c.disturb()
 		case 1:
-			err = c.bounce(killed, c.below(time.Second), c.shuffled()[0])
+			err = c.bounce(history.Crash, c.below(time.Second), c.shuffled()[0])
 		}
 		if err := errors.Join(err, c.awaitHealth()); err != nil {
 			return err
@@ -69,7 +70,7 @@ func (c *clusterRun) wipe() error {
 		refills = append(refills, time.Since(restarted))
 	}
 
-	c.figure("wipes", "%d, with %d cuts by %v", c.wiped, c.cuts, c.Network)
+	c.figure("wipes", "%d, with %d cuts by %v", c.wiped, c.report.Cuts, c.Network)
 	c.durations("resumed after a kill", lone)
 	c.durations("… after two faults", disturbed)
 	c.durations("healthy after restart", refills)
@@ -93,42 +94,39 @@ func (c *clusterRun) disturb() error {
 func (c *clusterRun) destroy(n *testcluster.Node) (time.Duration, error) {
 	from := c.clock()
 	c.wiped++
-	if err := c.end(n, killed); err != nil {
+	if err := c.end(n, history.Crash); err != nil {
 		return 0, err
 	}
-	c.mu.Lock()
-	dead, firstMessage, seen := c.clock(), len(c.messages), len(c.seen.deliveries)
-	c.mu.Unlock()
+	dead, firstMessage, seen := c.clock(), c.traffic.Counts().Sent, len(c.traffic.History().Calls)
 
 	var probes sync.WaitGroup
 	ctx, stop := context.WithCancel(context.Background())
-	progress := map[Partition]*resumption{}
+	progress := map[history.Partition]*resumption{}
 	for _, p := range c.partitions {
-		if p.Topic != DeadLetterTopic {
-			r, rng := &resumption{}, rand.New(rand.NewPCG(c.Seed, c.rng.Uint64()))
+		if p.Topic != deadLetterTopic {
+			r := &resumption{}
 			progress[p] = r
-			probes.Go(func() { r.accepted = c.probe(ctx, p, rng) })
+			probes.Go(func() { r.accepted = c.probe(ctx, p) })
 		}
 	}
 	// A partition has Timeout for each step through its backlog.
 	var err error
 	for waiting := slices.Collect(maps.Keys(progress)); len(waiting) > 0 && err == nil; {
 		err = await("consumption to resume", testcluster.Timeout, func() error {
-			c.mu.Lock()
-			defer c.mu.Unlock()
 			advanced := false
-			for _, d := range c.seen.deliveries[seen:] {
-				r := progress[Partition{d.copy.topic, d.copy.partition}]
-				isNew := d.message >= firstMessage
-				if r == nil || r.done || d.call <= dead && !isNew { // n may have leased that one
+			for _, d := range c.traffic.History().Calls[seen:] {
+				seen++
+				r := progress[history.Partition{Topic: d.Topic, Index: d.Partition}]
+				number, _ := strconv.Atoi(d.Message) // the history objects to any other name
+				isNew := number >= firstMessage
+				if d.Op != history.Deliver || r == nil || r.done || d.Start <= dead && !isNew { // n may have leased it
 					continue
 				}
-				r.delivered, r.done = cmp.Or(r.delivered, d.ret), isNew
-				advanced = advanced || isNew || d.copy.offset > r.highest
-				r.highest = max(r.highest, d.copy.offset)
+				r.delivered, r.done = cmp.Or(r.delivered, d.End), isNew
+				advanced = advanced || isNew || d.Offset > r.highest
+				r.highest = max(r.highest, d.Offset)
 			}
-			seen = len(c.seen.deliveries)
-			waiting = slices.DeleteFunc(waiting, func(p Partition) bool { return progress[p].done })
+			waiting = slices.DeleteFunc(waiting, func(p history.Partition) bool { return progress[p].done })
 			if !advanced {
 				return fmt.Errorf("%s was killed, and %v deliver no new message", n.ID, waiting)
 			}
@@ -154,12 +152,10 @@ type resumption struct {
 
 // probe produces to a partition, which the producers might leave without a message for a while. It
 // returns when it first succeeded, or else when ctx ended.
-func (c *clusterRun) probe(ctx context.Context, p Partition, rng *rand.Rand) time.Duration {
+func (c *clusterRun) probe(ctx context.Context, p history.Partition) time.Duration {
 	var first time.Duration
-	for accepted := 0; accepted < probeCount && ctx.Err() == nil; sleep(ctx, probeEvery) {
-		m, number := c.newMessageTo(p.Topic, rng)
-		m.Partition = &p.Index
-		if c.send(m, number) == ok {
+	for accepted := 0; accepted < probeCount && ctx.Err() == nil; traffic.Sleep(ctx, probeEvery) {
+		if _, err := c.traffic.Send(p); err == nil {
 			first = cmp.Or(first, c.clock())
 			accepted++
 		}
@@ -196,29 +192,22 @@ func (c *clusterRun) awaitHealth() error {
 	return err
 }
 
-// replicatedEffects is effectsOf for replicated topics. No fault excuses a lost message or a second
-// copy. Clients do not know the leaders, so each fault applies to all partitions.
-func (c *clusterRun) replicatedEffects(kind faultKind, from, to time.Duration) Fault {
-	f := Fault{Cause: string(kind), Partitions: c.partitions, From: from, To: to}
+// withThreeCopies returns what a fault means for replicated topics. Clients do not know the leaders,
+// so it applies to all partitions.
+func (c *clusterRun) withThreeCopies(f history.Fault) []history.Fault {
 	switch {
-	case kind == stopped:
-		f.Kind, f.Effects = history.Stop, EndsLeases
-	case kind == moving: // see handovers
-	case kind == killed && c.healthy:
-		f.Kind, f.Effects, f.Since = history.Crash, EndsLeases|UndoesAcks, from-c.Window
+	case f.Kind == history.Move: // see handovers
+		return nil
+	case f.Kind == history.Stop, f.Kind == history.Crash && c.healthy:
 	default: // a leader may have lost its majority, and still be running
-		f.Kind, f.Effects, f.Since = history.Failover, EndsLeases|UndoesAcks|Deposes, from-c.Window
-		f.To += deposeWithin
-		if kind == frozen {
-			f.Effects |= Freezes
-		}
+		f.Kind, f.End = history.Failover, f.End+deposeWithin
 	}
-	return f
+	return []history.Fault{f}
 }
 
 // handovers returns a fault for each time that a node's log says it stopped leading a group. Groups
 // return to their preferred leaders at times that clients cannot know.
-func (c *clusterRun) handovers(log string) (all []Fault) {
+func (c *clusterRun) handovers(log string) (all []history.Fault) {
 	for line := range strings.Lines(log) {
 		var entry struct {
 			Time  time.Time
@@ -229,10 +218,9 @@ func (c *clusterRun) handovers(log string) (all []Fault) {
 			continue
 		}
 		at := entry.Time.Sub(c.started)
-		all = append(all, Fault{
-			Cause: "handover", Kind: history.Move, Effects: EndsLeases | RepeatsForwards,
-			Partitions: c.inGroup[entry.Group], From: at - logLag, To: at,
-		})
+		if hit := c.inGroup[entry.Group]; hit != nil {
+			all = append(all, history.Fault{Kind: history.Move, Partitions: hit, Start: max(at-logLag, 0), End: at})
+		}
 	}
 	return all
 }

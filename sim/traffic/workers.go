@@ -1,4 +1,4 @@
-package torture
+package traffic
 
 import (
 	"context"
@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/sim/history"
 )
 
 // The topics of the [Workers].
 const (
-	jobTopic     = "jobs"
-	deadJobTopic = "jobs-dead"
+	JobTopic     = "jobs"
+	DeadJobTopic = "jobs-dead"
 )
 
 const (
@@ -28,7 +29,8 @@ const (
 // that know every node and retry. It has a producer and two deployments, one of which prefetches.
 // Each is stopped in mid-job and replaced again and again. See jobs.go for what it is promised.
 type Workers struct {
-	r       *run
+	t       *Traffic
+	lease   time.Duration
 	connect func() *client.Client
 
 	// busy ends the production, the deploys and the marathons, and alive the last workers.
@@ -36,38 +38,36 @@ type Workers struct {
 	finish, stop context.CancelFunc
 	running      sync.WaitGroup
 
-	history jobHistory // guarded by run.mu
+	mu        sync.Mutex // guards the fields below, and the jobs
+	jobs      []*job
+	byPayload map[string]*job
+	exits     []exit
+	deploys   int
 }
 
-// jobTopics returns the topics of the Workers in the order of their creation, or nil without them.
-func (r *run) jobTopics() []client.TopicSpec {
-	if !r.Workers {
-		return nil
-	}
-	dead := client.TopicSpec{Name: deadJobTopic, Partitions: r.Partitions}
-	dead.VisibilityMs = r.Visibility.Milliseconds()
-	jobs := dead
-	jobs.Name, jobs.Retry = jobTopic, Retry()
-	jobs.DeadLetterTopic = deadJobTopic
-	dead.Tracked = true
-	return []client.TopicSpec{dead, jobs}
+// JobTopics returns the topics that the [Workers] need, in the order of their creation. They take
+// their other settings from like.
+func JobTopics(like history.Topic) []client.TopicSpec {
+	dead, jobs := Topic{Topic: like}, Topic{Topic: like}.WithRetries(DeadJobTopic)
+	dead.Name, dead.Kind, jobs.Name = DeadJobTopic, history.Tracked, JobTopic
+	return []client.TopicSpec{dead.Spec(), jobs.Spec()}
 }
 
-// startWorkers starts the application. connect returns a new client for all nodes.
-func (r *run) startWorkers(connect func() *client.Client) *Workers {
-	w := &Workers{r: r, connect: connect, history: jobHistory{byPayload: map[string]*job{}}}
+// StartWorkers starts the application. lease is the visibility timeout of its topics, and connect
+// returns a new client for all nodes. The caller must finish the workers, let them empty their
+// topics, stop them and check them.
+func (t *Traffic) StartWorkers(lease time.Duration, connect func() *client.Client) *Workers {
+	w := &Workers{t: t, lease: lease, connect: connect, byPayload: map[string]*job{}}
 	w.alive, w.stop = context.WithCancel(context.Background())
 	w.busy, w.finish = context.WithCancel(w.alive)
-	r.workers = w
 
-	stream := func(n uint64) *rand.Rand { return rand.New(rand.NewPCG(r.Seed, 1<<21+n)) }
-	w.running.Go(func() { w.produce(stream(0)) })
-	plain := client.WorkOptions{Workers: handlers, Drain: r.Visibility / 8}
+	w.running.Go(w.produce)
+	plain := client.WorkOptions{Workers: handlers, Drain: lease / 8}
 	prefetching := plain
 	prefetching.Workers, prefetching.Prefetch = 2, handlers // so that jobs wait for a handler
-	w.running.Go(func() { w.redeploy(plain, stream(1)) })
-	w.running.Go(func() { w.redeploy(prefetching, stream(2)) })
-	w.running.Go(func() { w.work(w.alive, deadJobTopic, client.WorkOptions{}, w.noteDeadLetter) })
+	w.running.Go(func() { w.redeploy(plain) })
+	w.running.Go(func() { w.redeploy(prefetching) })
+	w.running.Go(func() { w.work(w.alive, DeadJobTopic, client.WorkOptions{}, w.noteDeadLetter) })
 	return w
 }
 
@@ -80,38 +80,28 @@ func (w *Workers) Stop() {
 	w.running.Wait()
 }
 
-// sleep reports whether d has passed before ctx was cancelled.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // produce sends the jobs in groups, so that some wait in a prefetch buffer.
-func (w *Workers) produce(rng *rand.Rand) {
+func (w *Workers) produce() {
 	c := w.connect()
 	defer c.Close()
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	for w.busy.Err() == nil {
-		group := 1 + rng.IntN(4*handlers)
+		group := 1 + rand.IntN(4*handlers)
 		for range group {
-			j := w.newJob(rng)
+			j := w.newJob()
 			calls.Go(func() { w.send(c, j) })
 		}
-		sleep(w.busy, time.Duration(group)*w.r.Visibility/jobsPerLease)
+		Sleep(w.busy, time.Duration(group)*w.lease/jobsPerLease)
 	}
 }
 
-func (w *Workers) newJob(rng *rand.Rand) *job {
-	w.r.mu.Lock()
-	defer w.r.mu.Unlock()
-	j := &job{number: len(w.history.jobs), sent: w.r.clock()}
-	j.payload = fmt.Sprintf("job %d <%x>", j.number, rng.Uint64())
-	switch n := rng.IntN(16); {
+func (w *Workers) newJob() *job {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	j := &job{number: len(w.jobs), sent: w.t.Now()}
+	j.payload = fmt.Sprintf("job %d <%x>", j.number, rand.Uint64())
+	switch n := rand.IntN(16); {
 	case j.number < marathons:
 		j.marathon = true
 	case n == 0:
@@ -119,37 +109,37 @@ func (w *Workers) newJob(rng *rand.Rand) *job {
 	case n == 1:
 		j.flaw = panics
 	case n < 8:
-		j.length = below(rng, 2*w.r.Visibility)
+		j.length = rand.N(2 * w.lease)
 	}
-	w.history.jobs = append(w.history.jobs, j)
-	w.history.byPayload[j.payload] = j
+	w.jobs = append(w.jobs, j)
+	w.byPayload[j.payload] = j
 	return j
 }
 
 func (w *Workers) send(c *client.Client, j *job) {
-	m := client.Outgoing{Topic: jobTopic, ID: fmt.Sprint(j.number), Payload: []byte(j.payload)}
+	m := client.Outgoing{Topic: JobTopic, ID: fmt.Sprint(j.number), Payload: []byte(j.payload)}
 	err := c.Produce(w.busy, m)
-	w.r.mu.Lock()
-	defer w.r.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	j.accepted = err == nil
 }
 
 // redeploy runs one worker after another. As in a rolling deploy, each starts while its predecessor
 // drains.
-func (w *Workers) redeploy(o client.WorkOptions, rng *rand.Rand) {
+func (w *Workers) redeploy(o client.WorkOptions) {
 	for {
 		ctx, stop := context.WithCancel(w.alive)
-		w.running.Go(func() { w.work(ctx, jobTopic, o, w.handle) })
-		if !sleep(w.busy, below(rng, 3*w.r.Visibility)) {
+		w.running.Go(func() { w.work(ctx, JobTopic, o, w.handle) })
+		if !Sleep(w.busy, rand.N(3*w.lease)) {
 			<-w.alive.Done()
 		}
 		stop()
 		if w.alive.Err() != nil {
 			return
 		}
-		w.r.mu.Lock()
-		w.history.deploys++
-		w.r.mu.Unlock()
+		w.mu.Lock()
+		w.deploys++
+		w.mu.Unlock()
 	}
 }
 
@@ -160,22 +150,22 @@ func (w *Workers) work(
 ) {
 	c := w.connect()
 	defer c.Close()
-	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
+	for ; ctx.Err() == nil; Sleep(ctx, time.Second) {
 		if err := c.Work(ctx, topic, o, handle); err != nil {
-			w.r.mu.Lock()
-			w.history.exits = append(w.history.exits, exit{w.r.clock(), err})
-			w.r.mu.Unlock()
+			w.mu.Lock()
+			w.exits = append(w.exits, exit{w.t.Now(), err})
+			w.mu.Unlock()
 		}
 	}
 }
 
 // jobOf returns the job that a message holds, or records a violation and returns nil.
 func (w *Workers) jobOf(m *client.Message) *job {
-	w.r.mu.Lock()
-	j := w.history.byPayload[string(m.Payload)]
-	w.r.mu.Unlock()
+	w.mu.Lock()
+	j := w.byPayload[string(m.Payload)]
+	w.mu.Unlock()
 	if j == nil || m.ID != fmt.Sprint(j.number) {
-		w.r.violate("no client produced %.200q with the ID %q to %s", m.Payload, m.ID, m.Topic)
+		w.t.Object("INV-01", "no client produced %.200q with the ID %q to %s", m.Payload, m.ID, m.Topic)
 		return nil
 	}
 	return j
@@ -186,16 +176,16 @@ func (w *Workers) handle(ctx context.Context, m *client.Message) error {
 	if j == nil {
 		return nil
 	}
-	a := &attempt{copy: copyID{m.Topic, m.Partition, m.Offset}, count: m.DeliveryCount}
-	w.r.mu.Lock()
-	a.began = w.r.clock()
+	a := &attempt{at: offset{history.Partition{Topic: m.Topic, Index: m.Partition}, m.Offset}, count: m.DeliveryCount}
+	w.mu.Lock()
+	a.began = w.t.Now()
 	j.attempts = append(j.attempts, a)
-	w.r.mu.Unlock()
+	w.mu.Unlock()
 
 	end := w.perform(ctx, j)
-	w.r.mu.Lock()
-	a.end, a.ended = end, w.r.clock()
-	w.r.mu.Unlock()
+	w.mu.Lock()
+	a.end, a.ended = end, w.t.Now()
+	w.mu.Unlock()
 	switch {
 	case end == completed:
 		return nil
@@ -231,9 +221,9 @@ func (w *Workers) perform(ctx context.Context, j *job) ending {
 
 func (w *Workers) noteDeadLetter(_ context.Context, m *client.Message) error {
 	if j := w.jobOf(m); j != nil {
-		w.r.mu.Lock()
-		defer w.r.mu.Unlock()
-		j.letter, j.died = m.DeadLetter, w.r.clock()
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		j.letter, j.died = m.DeadLetter, w.t.Now()
 	}
 	return nil
 }
