@@ -93,7 +93,6 @@ func (s *ackScript) batchSizes() (sizes []int) {
 }
 
 // FWD-01, FWD-03, FWD-04, FWD-05, FWD-06, FWD-07, FWD-23; the ack constants in CFG-09
-// It catches BUG-89, BUG-90.
 func TestAckWindow(t *testing.T) {
 	withAcks(t, 0, func(s *ackScript) {
 		require.Less(t, s.ackAll(s.leases(1, 128)), ackTrip*11/10)
@@ -135,7 +134,7 @@ func TestAckBatchKeepsOrderAndResults(t *testing.T) {
 	})
 }
 
-// FWD-08, FWD-22, Q-39, BUG-91, BUG-95
+// FWD-08, FWD-22, Q-39
 func TestAckBudget(t *testing.T) {
 	withAcks(t, 1, func(s *ackScript) {
 		h := s.leases(1, 3)
@@ -159,7 +158,7 @@ func (c *leavingClient) OnLeave(fn func()) func() bool {
 	return func() bool { return true }
 }
 
-// FWD-09, FWD-12, Q-100, BUG-94
+// FWD-09, FWD-12, Q-100
 func TestAckFromDisconnectedClient(t *testing.T) {
 	withAcks(t, 1, func(s *ackScript) {
 		h, client := s.leases(1, 2), &leavingClient{}
@@ -192,7 +191,7 @@ func TestClientBatchIsSplitByOwner(t *testing.T) {
 	})
 }
 
-// FWD-02, FWD-19, FWD-20, AVL-08, API-07, BUG-97
+// FWD-02, FWD-19, FWD-20, AVL-08, API-07
 func TestAckToUnavailableOwner(t *testing.T) {
 	withAcks(t, 1, func(s *ackScript) {
 		away, healthy := s.leases(1, 2), s.leases(2, 3)

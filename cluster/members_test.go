@@ -38,7 +38,7 @@ func leaseValid(m *simcluster.Member) (sure bool) {
 
 func aFollower(c *simcluster.Cluster) *simcluster.Member { return c.Others(c.Leader())[0] }
 
-// AVL-09, TOK-35, BUG-161
+// AVL-09, TOK-35
 func TestDeadMark(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		m := aFollower(c)

@@ -227,7 +227,7 @@ func TestWorkedExample(t *testing.T) {
 	require.Positive(t, kept)
 }
 
-// COM-16, BUG-102: a failed writeout leaves the anchor unchanged. The next tick rewrites the whole
+// COM-16: a failed writeout leaves the anchor unchanged. The next tick rewrites the whole
 // window even without an ack, and only then is a sync trusted.
 func TestFailedWriteout(t *testing.T) {
 	for _, visible := range []bool{true, false} {
@@ -345,7 +345,7 @@ func (r *rig) place(k Key, name string, data []byte) {
 	require.NoError(r.t, vfs.ReplaceFile(dir, name, data))
 }
 
-// COM-24, BUG-100, S-11: a crashed process left the newest slot only in the page cache. A power
+// COM-24, S-11: a crashed process left the newest slot only in the page cache. A power
 // loss at any operation of the prime or the following window write leaves a record at least as new
 // as the durable one.
 func TestPrimeAfterAProcessCrash(t *testing.T) {
@@ -374,7 +374,7 @@ func TestPrimeAfterAProcessCrash(t *testing.T) {
 	r.images(k, func(s State) { require.Equal(t, int64(1), s.Committed, "the prime made it durable") })
 }
 
-// COM-25, BUG-128, Q-57: a failed prime writes no window in that tick and is retried. A tick that
+// COM-25, Q-57: a failed prime writes no window in that tick and is retried. A tick that
 // attempted a prime logs no warning, however long it took.
 func TestFailedPrime(t *testing.T) {
 	for _, kind := range []disk.OpKind{disk.OpCreate, disk.OpWrite, disk.OpSync, disk.OpSyncDir, disk.OpOpenDir, disk.OpStat} {
@@ -433,7 +433,7 @@ func TestPrimeAfterItsSyncFailed(t *testing.T) {
 	r.images(k, func(s State) { require.GreaterOrEqual(t, s.Committed, int64(1)) })
 }
 
-// COM-26, BUG-110: even in-order acks create consumer.ahead, including in a directory that had only
+// COM-26: even in-order acks create consumer.ahead, including in a directory that had only
 // consumer.offset.
 func TestUpgrade(t *testing.T) {
 	r := newRig(t, 3, nil)
@@ -492,7 +492,7 @@ func (r *rig) offset(k Key) int64 {
 	return v
 }
 
-// Q-03, BUG-132: a consumer.offset of the wrong size is replaced atomically, so that a crash never
+// a consumer.offset of the wrong size is replaced atomically, so that a crash never
 // exposes a frontier that was not reached.
 func TestOffsetFileWrongSizeIsReplaced(t *testing.T) {
 	for _, old := range [][]byte{nil, {}, {1}, {0, 0, 0, 0, 0, 0, 0, 9, 9}, make([]byte, 40)} {
@@ -745,7 +745,7 @@ func (r *rig) list(path string) (names []string) {
 	return names
 }
 
-// COM-33..COM-35, INV-32, BUG-114, S-15, S-16: open descriptors stay within the limit. The least
+// COM-33..COM-35, INV-32, S-15, S-16: open descriptors stay within the limit. The least
 // recently written durable partition is evicted first. If none is durable, writes and writeouts use
 // temporary descriptors.
 func TestDescriptors(t *testing.T) {
@@ -841,7 +841,7 @@ func TestEvictionAtRandom(t *testing.T) {
 	}
 }
 
-// COM-43, COM-44, BUG-115, BUG-120: an evicted file is reopened only if its path still resolves to
+// COM-43, COM-44: an evicted file is reopened only if its path still resolves to
 // the same file in the same directory. Nothing is created.
 func TestReopenIsRefused(t *testing.T) {
 	for _, c := range []struct {
@@ -944,7 +944,7 @@ func TestFailedReopenIsRechecked(t *testing.T) {
 	require.Empty(t, r.log())
 }
 
-// COM-45, COM-49, BUG-117, S-17: if a directory is replaced under an open descriptor, the writeout
+// COM-45, COM-49, S-17: if a directory is replaced under an open descriptor, the writeout
 // abandons the partition. Forget brings it back, in the new directory.
 func TestAbandonedUntilForget(t *testing.T) {
 	r := newRig(t, 2, nil)
@@ -974,7 +974,7 @@ func TestAbandonedUntilForget(t *testing.T) {
 	r.durable(k, 0)
 }
 
-// COM-45, BUG-122: the committer abandons a partition whose directory is gone before the first
+// COM-45: the committer abandons a partition whose directory is gone before the first
 // prime. A directory that later appears at that path does not get the old lease table's acks.
 func TestGoneBeforePrime(t *testing.T) {
 	r := newRig(t, 1, nil)
@@ -989,7 +989,7 @@ func TestGoneBeforePrime(t *testing.T) {
 	require.Empty(t, r.list("p0"))
 }
 
-// INV-25, BUG-117: a lease table that identifies its directory never has its state written to
+// INV-25: a lease table that identifies its directory never has its state written to
 // another one, even if the directory is swapped before the first prime.
 func TestStateNamesItsDirectory(t *testing.T) {
 	r := newRig(t, 1, nil)
@@ -1013,7 +1013,7 @@ func TestStateNamesItsDirectory(t *testing.T) {
 	r.durable(k, 0, 3)
 }
 
-// COM-38, BUG-118: a lease table with a different identity supersedes the old state, even before
+// COM-38: a lease table with a different identity supersedes the old state, even before
 // Forget.
 func TestSuccessorBeforeForget(t *testing.T) {
 	r := newRig(t, 1, nil)
@@ -1072,7 +1072,7 @@ func TestReplacedWhilePinned(t *testing.T) {
 	require.NotContains(t, r.list("gone-p0"), OffsetFile)
 }
 
-// COM-47, COM-48, BUG-121, S-18: EIO from stat is an ordinary error. It is reported and retried,
+// COM-47, COM-48, S-18: EIO from stat is an ordinary error. It is reported and retried,
 // and identities are rechecked before the next write.
 func TestStatErrorDoesNotAbandon(t *testing.T) {
 	r := newRig(t, 1, nil)
@@ -1103,7 +1103,7 @@ func TestStatErrorDoesNotAbandon(t *testing.T) {
 	require.Len(t, all[Abandoned](r), 1)
 }
 
-// COM-36, INV-13, BUG-129, S-23: if the offsets do not all fit, the highest are dropped and
+// COM-36, INV-13, S-23: if the offsets do not all fit, the highest are dropped and
 // redelivered after a crash.
 func TestOverflow(t *testing.T) {
 	r := newRig(t, 1, nil)
@@ -1149,7 +1149,7 @@ func TestNoLeaseTableNoWrite(t *testing.T) {
 	require.Empty(t, r.c.schedule.dirty)
 }
 
-// BUG-98: an ack that misses the snapshot, because it arrives while the snapshot is being taken or
+// An ack that misses the snapshot, because it arrives while the snapshot is being taken or
 // written, is written by the next tick.
 func TestAckDuringTick(t *testing.T) {
 	for _, where := range []string{"snapshot", "write", "sync"} {
@@ -1182,7 +1182,7 @@ func TestAckDuringTick(t *testing.T) {
 	}
 }
 
-// COM-39, COM-38, BUG-118: a Forget during a snapshot discards the snapshot, but not an earlier ack
+// COM-39, COM-38: a Forget during a snapshot discards the snapshot, but not an earlier ack
 // on the successor.
 func TestForgetDuringSnapshot(t *testing.T) {
 	r := newRig(t, 1, nil)
@@ -1467,7 +1467,7 @@ func TestFailedResyncKeepsForeignRecords(t *testing.T) {
 	require.Equal(t, int64(1), s.Committed)
 }
 
-// REC-03, REC-10, REC-11, COM-32, BUG-111: recovery takes the newest slot, or else consumer.offset, and
+// REC-03, REC-10, REC-11, COM-32: recovery takes the newest slot, or else consumer.offset, and
 // clamps the result to the log.
 func TestRecover(t *testing.T) {
 	type want struct {
@@ -1571,7 +1571,7 @@ func TestRecoverReportsErrors(t *testing.T) {
 	}
 }
 
-// Q-04, BUG-150: after a clamp, Reseed leaves nothing that a later recovery could mistake for
+// after a clamp, Reseed leaves nothing that a later recovery could mistake for
 // settled.
 func TestReseed(t *testing.T) {
 	r := newRig(t, 1, nil)

@@ -184,7 +184,7 @@ func TestOneFlushForEachDevice(t *testing.T) {
 	require.Equal(t, map[uint64]int{1: 1, 2: 1}, d.flushes, "six writeouts share a flush for each device")
 }
 
-// COM-15, COM-58 (BUG-104): nothing flips or counts as durable until its device is flushed.
+// COM-15, COM-58: nothing flips or counts as durable until its device is flushed.
 func TestFlipWaitsForTheFlush(t *testing.T) {
 	r, d := onDrives(t, 1, nil)
 	r.ack(part0(0), 0)

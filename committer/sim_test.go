@@ -518,7 +518,7 @@ func TestForgetWaits(t *testing.T) {
 	require.Greater(t, waited, 50)
 }
 
-// COM-01, COM-09, BUG-109: a single task does all writes, so syncs never overlap, however slow they
+// COM-01, COM-09: a single task does all writes, so syncs never overlap, however slow they
 // are and however many partitions are due.
 func TestOneWriteoutAtATime(t *testing.T) {
 	w := sim.New(sim.Options{Seed: 1})

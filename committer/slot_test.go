@@ -230,7 +230,7 @@ func TestStateIsAsserted(t *testing.T) {
 	}
 }
 
-// BUG-132, Q-03: a consumer.offset that has the wrong size or is below -1 is treated as absent.
+// a consumer.offset that has the wrong size or is below -1 is treated as absent.
 func TestDecodeOffset(t *testing.T) {
 	v, err := decodeOffset(encodeOffset(1 << 40))
 	require.NoError(t, err)
@@ -342,7 +342,7 @@ func tryDecode(t *testing.T, b []byte) {
 	require.True(t, slices.Equal(r.state.Ahead, again.state.Ahead))
 }
 
-// BUG-132: consumer.offset decodes to a frontier only if it is 8 bytes holding a number >= -1.
+// consumer.offset decodes to a frontier only if it is 8 bytes holding a number >= -1.
 func FuzzDecodeOffset(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(encodeOffset(77))

@@ -424,7 +424,7 @@ func TestCorruptRecordIsSkipped(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// Q-04, AVL-16 (BUG-150): consumer state beyond the end of the log, as on a partially restored
+// Q-04, AVL-16: consumer state beyond the end of the log, as on a partially restored
 // volume, does not settle later messages, even if a commit is the first use of the partition.
 func TestConsumerStateBeyondTheLog(t *testing.T) {
 	dir := t.TempDir()

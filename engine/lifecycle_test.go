@@ -187,7 +187,7 @@ func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
 		})
 }
 
-// BUG-117: a recreated topic delivers all of its own messages and none of its predecessor's.
+// A recreated topic delivers all of its own messages and none of its predecessor's.
 func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
 	crashAtEveryOp(t, func(e *core) error {
 		if err := e.DeleteTopic("t"); err != nil {
@@ -308,7 +308,7 @@ func TestAlterTopicRefuses(t *testing.T) {
 	})
 }
 
-// Q-20, PUMP-19 (BUG-08): a waiting consumer is served when a cap is raised, and from a newly added
+// Q-20, PUMP-19: a waiting consumer is served when a cap is raised, and from a newly added
 // partition.
 func TestAlterTopicWakes(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -502,7 +502,7 @@ func TestLifecycleRaces(t *testing.T) {
 	}
 }
 
-// PUMP-13, INV-32, BUG-21: creating and deleting uniquely named topics leaks neither memory nor
+// PUMP-13, INV-32: creating and deleting uniquely named topics leaks neither memory nor
 // files.
 func TestNameChurn(t *testing.T) {
 	inWorld(t, func(l *lab) {

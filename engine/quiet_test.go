@@ -55,7 +55,7 @@ func (l *lab) withheld(o inflight.Outcome) (n int) {
 	return n
 }
 
-// REC-13, REC-14, REC-15, REC-16, REC-18, INF-30 (BUG-137): with one lease at the frontier and
+// REC-13, REC-14, REC-15, REC-16, REC-18, INF-30: with one lease at the frontier and
 // everything above it acked, consumers get nothing (reported as all_reserved, not an error) until
 // the lease expires after one visibility timeout. One ack of the hole then clears the whole run,
 // with no intervention.
@@ -183,7 +183,7 @@ func jumps(l *lab) (all []event.FrontierJumped) {
 	return all
 }
 
-// INF-32, INF-33, COM-60 (BUG-37, BUG-40): one consume crosses a retention gap in one step and
+// INF-32, INF-33, COM-60: one consume crosses a retention gap in one step and
 // delivers the oldest remaining message. The jump is reported once and persisted like an ack.
 func TestRetentionGap(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -210,7 +210,7 @@ func TestRetentionGap(t *testing.T) {
 	})
 }
 
-// INF-34 (BUG-39): when several consumes reach a retention gap, one jumps and the others reserve
+// INF-34: when several consumes reach a retention gap, one jumps and the others reserve
 // again above it. Each gets a message, and none gets ErrLeaseGone.
 func TestConsumesMeetAtTheGap(t *testing.T) {
 	lost := 0
@@ -322,7 +322,7 @@ func TestEveryLeaseEndRedelivers(t *testing.T) {
 	}
 }
 
-// INF-41, REC-03, REC-04, REC-05 (BUG-134): after a crash the partition is rebuilt from its files
+// INF-41, REC-03, REC-04, REC-05: after a crash the partition is rebuilt from its files
 // and log alone. Everything acked before the last tick is settled, and everything else is
 // redelivered immediately.
 func TestRebuiltFromDiskAndLog(t *testing.T) {
@@ -399,7 +399,7 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 	})
 }
 
-// REC-02 (BUG-133): only the partition's own files determine what is settled.
+// REC-02: only the partition's own files determine what is settled.
 func TestConsumerStateComesFromItsOwnFiles(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -422,7 +422,7 @@ func TestConsumerStateComesFromItsOwnFiles(t *testing.T) {
 	})
 }
 
-// COM-50, Q-59 (BUG-125): a slow disk while one partition's lease table is created under openMu
+// COM-50, Q-59: a slow disk while one partition's lease table is created under openMu
 // does not block other partitions.
 func TestSlowConsumerStateBlocksNoOthers(t *testing.T) {
 	inWorld(t, func(l *lab) {

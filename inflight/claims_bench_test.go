@@ -8,7 +8,7 @@ import (
 )
 
 // BenchmarkPERF04 measures expiring one of 50,000 leases, comparing a queue that shifts on every
-// expiry with the lease table (PERF-04, BUG-88). Expiry times are distinct, and each iteration
+// expiry with the lease table (PERF-04). Expiry times are distinct, and each iteration
 // expires one lease and takes another.
 func BenchmarkPERF04(b *testing.B) {
 	const leases = 50_000

@@ -15,7 +15,7 @@ import (
 // operations, with small caps and with live, stale and forged handles.
 //
 // INF-02 INF-03 INF-04 INF-06 INF-11 INF-12 INF-17 INF-18 INF-26 INF-27 INF-28 INF-29 INF-33 INF-35
-// REC-03 REC-11 INV-16, BUG-68
+// REC-03 REC-11 INV-16
 func TestRandomHistories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		small := func(name string, hi int) int { return rapid.IntRange(1, hi).Draw(t, name) }

@@ -17,7 +17,7 @@ import (
 
 // A closed log fails every read with ErrClosed, even below its floor or above its watermark, and
 // still reports its bounds.
-func TestClosedLog(t *testing.T) { // LOG-14, LOG-15, LOG-16, BUG-44
+func TestClosedLog(t *testing.T) { // LOG-14, LOG-15, LOG-16
 	dir, _ := realDir(t)
 	o := Options{SegmentBytes: 500}
 	l := open(t, dir, o)
@@ -102,7 +102,7 @@ func TestOnAdvanceNotAfterFailure(t *testing.T) { // LOG-23, LOG-06
 }
 
 // Reads that race with Close return ErrClosed or the correct record.
-func TestReadsConcurrentWithClose(t *testing.T) { // LOG-13, LOG-14, BUG-44
+func TestReadsConcurrentWithClose(t *testing.T) { // LOG-13, LOG-14
 	for round := range testsize.Pick(3, 10, 30) {
 		dir, _ := realDir(t)
 		var ev events
@@ -139,7 +139,7 @@ func TestReadsConcurrentWithClose(t *testing.T) { // LOG-13, LOG-14, BUG-44
 
 // If Close overtakes a read, the read returns ErrClosed or its record, whatever the file call
 // returned.
-func TestReadFailsDuringClose(t *testing.T) { // LOG-13, LOG-14, LOG-17, BUG-43, BUG-44
+func TestReadFailsDuringClose(t *testing.T) { // LOG-13, LOG-14, LOG-17
 	for _, op := range []string{"open", "read"} {
 		for _, how := range []string{"error", "garbage", "short"} {
 			t.Run(op+" "+how, func(t *testing.T) {

@@ -40,7 +40,7 @@ func TestCommitAndRead(t *testing.T) { // LOG-07
 }
 
 // A commit writes, syncs and reads back, and only then advances the watermark.
-func TestCommitOrder(t *testing.T) { // LOG-02, LOG-03, INV-04, BUG-139
+func TestCommitOrder(t *testing.T) { // LOG-02, LOG-03, INV-04
 	dir, h := realDir(t)
 	var l *Log
 	var reported []int64
@@ -220,7 +220,7 @@ func TestFailedWriteIsTruncatedAndOffsetsReused(t *testing.T) { // LOG-06
 }
 
 // A record whose read-back differs from the written bytes never becomes visible.
-func TestReadBackMismatch(t *testing.T) { // LOG-06, Q-63, BUG-139
+func TestReadBackMismatch(t *testing.T) { // LOG-06, Q-63
 	dir, h := realDir(t)
 	l := open(t, dir, Options{})
 	commit(t, l, 0, rec(0, 10))

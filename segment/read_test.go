@@ -20,7 +20,7 @@ import (
 )
 
 // A transient read error is not reported as corruption, and a retry succeeds.
-func TestTransientReadErrors(t *testing.T) { // LOG-13, BUG-43
+func TestTransientReadErrors(t *testing.T) { // LOG-13
 	dir, h := memDir(t)
 	var ev events
 	o := Options{SegmentBytes: 1000, Event: ev.add}
@@ -56,7 +56,7 @@ func TestTransientReadErrors(t *testing.T) { // LOG-13, BUG-43
 }
 
 // A single bad read is not reported as corruption.
-func TestOneBadReadIsNotCorruption(t *testing.T) { // LOG-13, BUG-43
+func TestOneBadReadIsNotCorruption(t *testing.T) { // LOG-13
 	dir, h := memDir(t)
 	l := open(t, dir, Options{})
 	commit(t, l, 0, recs(0, 3, 100)...)

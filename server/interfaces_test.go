@@ -148,7 +148,6 @@ func TestListHidesUnreadableTopics(t *testing.T) {
 
 // In-flight limits apply per user, or per address if security is off, and parked long polls count.
 // (CON-07)
-// It catches BUG-78.
 func TestCapsPerIdentity(t *testing.T) {
 	s := newServed(t, settings{Grants: userGrants{"ann": nil}, MaxConsumesPerIdentity: 1, MaxProducesPerIdentity: 1})
 	require.Equal(t, 201, s.do("POST", "/v1/topics", []byte(`{"name":"orders"}`), asClient, as("root")).status)

@@ -129,7 +129,7 @@ func TestGrantsChangedJustBeforeDeletion(t *testing.T) {
 
 // Without a leader, topic, user and schema changes get 503 and have no effect. Reads continue, as
 // do messages, which need only the local disk. (API-09, AVL-01, AVL-03, AVL-04, AVL-07, FAIL-21,
-// WAL-25, INV-31, BUG-162)
+// WAL-25, INV-31)
 func TestChangesWithoutALeader(t *testing.T) {
 	leaderless, inner := false, metastoretest.NewStore()
 	store := metastore.Intercept(inner, func(plan metastore.Plan) error {

@@ -312,7 +312,7 @@ func randomPrograms(count, steps int) []string {
 	return list
 }
 
-// INV-03, WAL-02, WAL-06, WAL-17, WAL-18, WAL-19, WAL-30; BUG-138: after a crash at any moment, the
+// INV-03, WAL-02, WAL-06, WAL-17, WAL-18, WAL-19, WAL-30: after a crash at any moment, the
 // log opens and has kept its guarantees.
 func TestCrashAtEveryMoment(t *testing.T) {
 	t.Parallel()
@@ -527,7 +527,7 @@ var faultModes = []faultMode{
 	}},
 }
 
-// WAL-10, WAL-11, WAL-12, Q-44, BUG-143, BUG-144: fails the N-th disk call, for every N. After a
+// WAL-10, WAL-11, WAL-12, Q-44: fails the N-th disk call, for every N. After a
 // failed write or sync the log never writes to a segment again, and durable records stay readable.
 // Reopening on the same machine finds every durable record, and keeps them across a power loss,
 // even though the pages of the failed sync are never written back.

@@ -48,7 +48,7 @@ func frameBytes(payloads ...string) (size int) {
 	return size
 }
 
-// WAL-09, WAL-10, BUG-144: recovery finds the records that were written before the failure,
+// WAL-09, WAL-10: recovery finds the records that were written before the failure,
 // including those whose append returned an error.
 func TestRecordsBeforeFailureSurvive(t *testing.T) {
 	r := newRig(t)
@@ -218,7 +218,7 @@ func TestCloseCompletesARollback(t *testing.T) {
 	requireSame(t, r, []string{"acknowledged"})
 }
 
-// WAL-11, BUG-143: a failure is permanent, even if its cause goes away. It fails waiting, staged
+// WAL-11: a failure is permanent, even if its cause goes away. It fails waiting, staged
 // and later appends, and the log never writes or syncs again.
 func TestFailureLatches(t *testing.T) {
 	for _, kind := range []string{"write", "sync"} {

@@ -102,7 +102,7 @@ func TestKeeperRepairsALostToken(t *testing.T) {
 	})
 }
 
-// CON-24, CON-36, BUG-75
+// CON-24, CON-36
 func TestGatewayRetriesProbe(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		free := s.addMessages(0, 3)
@@ -175,7 +175,7 @@ func (s *stage) awaitDead(m *member) {
 	s.Sleep(time.Second)
 }
 
-// CON-04, CON-05, CON-06, CON-18, Q-34, Q-35, BUG-77
+// CON-04, CON-05, CON-06, CON-18, Q-34, Q-35
 func TestTopicWithoutALiveOwner(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(0, 1)

@@ -19,7 +19,6 @@ import (
 
 // CON-16, CON-23, TOK-01, TOK-10, TOK-13, TOK-20, TOK-21, TOK-42.
 // Rule ClaimEndsHold, Rule ForgetSpent, Rule ForgetOnlyThat, Rule RenewOnNotify, Rule ReleasePumps.
-// It catches BUG-52, BUG-59, BUG-60.
 func TestSparseStream(t *testing.T) {
 	run(t, 2, func(s *stage) {
 		free, freeOther := s.addMessages(0, 3), s.addMessages(1, 1)
@@ -48,7 +47,7 @@ func TestBurstReachesAll(t *testing.T) {
 }
 
 // TOK-02, TOK-04, TOK-05, TOK-07, TOK-09.
-// Rule GateByHolds, Rule ReserveByClaim, Rule ReserveFirst, Rule CountLeased. It catches BUG-50.
+// Rule GateByHolds, Rule ReserveByClaim, Rule ReserveFirst, Rule CountLeased.
 func TestOneMessageWakesOneNode(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.addMessages(0, 1) // stays leased, so that the next one is acked ahead
@@ -68,7 +67,7 @@ func TestOneMessageWakesOneNode(t *testing.T) {
 	})
 }
 
-// TOK-11, TOK-39, Q-26. Rule ProbeKeepsHold, Rule RegisterOnPark. It catches BUG-53.
+// TOK-11, TOK-39, Q-26. Rule ProbeKeepsHold, Rule RegisterOnPark.
 func TestProbeTakesAHeldMessage(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		free := s.addMessages(0, 2)
@@ -86,7 +85,6 @@ func TestProbeTakesAHeldMessage(t *testing.T) {
 }
 
 // TOK-08, TOK-16, TOK-28, TOK-36. Rule PassEndsHold, Rule PumpAfterHold, Rule LetLapse.
-// It catches BUG-51, BUG-54, BUG-70.
 func TestStaleTokenPasses(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		free := s.addMessages(0, 2)
@@ -153,7 +151,7 @@ func TestNotificationOvertakesTheResponse(t *testing.T) {
 }
 
 // TOK-17, TOK-24, TOK-25, Q-30. Rule WindowInTTL, Rule ShareOnlyIfLong, Rule LongestTTL. Consumers
-// that park together cost one registration (PERF-15). It catches BUG-63, BUG-64.
+// that park together cost one registration (PERF-15).
 func TestSharing(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		free := s.addMessages(0, 2)
@@ -208,7 +206,7 @@ func TestClaimFromACurrentOwnerIsNotToppedUp(t *testing.T) {
 	})
 }
 
-// TOK-34, TOK-17. Rule DurationNotTime. It catches BUG-56.
+// TOK-34, TOK-17. Rule DurationNotTime.
 func TestClockSkew(t *testing.T) {
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
 		run(t, 1, func(s *stage) {
@@ -246,7 +244,6 @@ func TestShorterRegistration(t *testing.T) {
 }
 
 // TOK-27. Rule PassOn: the notification arrives while its consumer is collecting a local batch.
-// It catches BUG-61.
 func TestWakeUpIsPassedOn(t *testing.T) {
 	for _, neighbour := range []bool{true, false} {
 		run(t, 2, func(s *stage) {
@@ -279,7 +276,6 @@ func TestBatchClaimRespectsOtherHolds(t *testing.T) {
 }
 
 // CON-03, TOK-23, TOK-31, Q-90: the cost of waiting does not grow with the number of consumers.
-// It catches BUG-76.
 func TestParkedConsumersDoNotPoll(t *testing.T) {
 	run(t, 2, func(s *stage) {
 		for range 50 {

@@ -299,7 +299,6 @@ func TestRetentionLossIsCountedExactly(t *testing.T) {
 }
 
 // FAN-06, FAN-07: the log closes after the worker obtains it but before the worker reads.
-// It catches BUG-46, BUG-47.
 func TestClosedLogIsNotAGap(t *testing.T) {
 	config := singleNode
 	config.Options = func(m *simcluster.Member, o *node.Options) {

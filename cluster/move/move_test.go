@@ -89,7 +89,7 @@ func TestThereAndBackUnderLoad(t *testing.T) {
 	}
 }
 
-// A commit that began before the freeze is included in the final read. It catches BUG-152.
+// A commit that began before the freeze is included in the final read.
 func TestSlowCommitAtTheFreeze(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(1)
@@ -126,7 +126,7 @@ func TestParkedConsumersGetTheArrivingPartition(t *testing.T) {
 }
 
 // MOV-02, StopAcks, FlipNamesEpoch: a target that goes silent after the final read costs a few
-// seconds and no leases. Its flip arrives too late. It catches BUG-152.
+// seconds and no leases. Its flip arrives too late.
 func TestSealedSourceCancelsMove(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(3)
@@ -163,7 +163,7 @@ func TestCancelledMoveKeepsLeases(t *testing.T) {
 	})
 }
 
-// OnlyEntriesThaw, NoteMove: the source never learns that the flip committed. It catches BUG-155.
+// OnlyEntriesThaw, NoteMove: the source never learns that the flip committed.
 func TestNeitherTimeNorARestartThaws(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(3)

@@ -222,7 +222,6 @@ func TestPromotionNeedsBothClocks(t *testing.T) {
 }
 
 // CutAcks, MOV-11: the source dies in a later round. The target has more acks than records.
-// It catches BUG-154.
 func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
 	runAt(t, 1, 4000, func(s *stage) {
 		s.store(1)

@@ -35,7 +35,7 @@ func TestLanes(t *testing.T) {
 	})
 }
 
-// FAN-11, FAN-14, DEL-13, BUG-159: requests and responses are lost, and a proxy responds in the
+// FAN-11, FAN-14, DEL-13: requests and responses are lost, and a proxy responds in the
 // remote's place. Unless nodes crash, every duplicate is due to a lost response.
 func TestUnreliableNetwork(t *testing.T) {
 	seeds := uint64(6)

@@ -24,7 +24,7 @@ func withSiblings(t *testing.T, script func(r *rig, p []*target)) {
 }
 
 // WAL-21, TIM-07, Q-46: messages are rerouted to the next sibling after 3 s. Probes carry no
-// message. It catches BUG-146.
+// message.
 func TestRerouteAfterFailures(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[3].failing = errBroken
@@ -151,7 +151,6 @@ func TestNoRerouteFromBeyondThePartitionCount(t *testing.T) {
 }
 
 // WAL-21, WAL-22: an owner marked dead triggers an immediate reroute, and only to a live sibling.
-// It catches BUG-147.
 func TestRerouteFromDeadOwner(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
 		p[0].reach, p[1].reach, p[2].reach = Dead, Dead, Unreachable

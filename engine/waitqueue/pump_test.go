@@ -9,7 +9,7 @@ import (
 	"narad/env"
 )
 
-// PUMP-08, PUMP-09 (BUG-22): notifying an empty queue takes no lock.
+// PUMP-08, PUMP-09: notifying an empty queue takes no lock.
 func TestNotifyTakesNoLock(t *testing.T) {
 	var q Queue
 	q.Init(NewPump(env.OS()), nil)

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// PUMP-08 (BUG-22): Present is lock-free, so it returns even while another task holds the lock.
+// PUMP-08: Present is lock-free, so it returns even while another task holds the lock.
 func TestPresentTakesNoLock(t *testing.T) {
 	var q Queue
 	require.True(t, q.Join(&Entry{partition: Any}, func() {}))
@@ -85,7 +85,7 @@ func TestFIFOReleasesItsBuffer(t *testing.T) {
 	require.LessOrEqual(t, len(f.buf), smallRing)
 }
 
-// PUMP-20 (BUG-19): a leaving entry is marked in place, and no others are touched until marked
+// PUMP-20: a leaving entry is marked in place, and no others are touched until marked
 // entries outnumber live ones.
 func TestLeaveTouchesNoOtherEntry(t *testing.T) {
 	const n = 1000

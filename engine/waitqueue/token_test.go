@@ -74,7 +74,7 @@ func TestTokenChangesWhileThePumpHasIt(t *testing.T) {
 	require.False(t, q.Register("a", time.Hour, nil), "the queue is retired")
 }
 
-// TOK-29: tokens that come and go leave nothing behind in the queue. It catches BUG-57.
+// TOK-29: tokens that come and go leave nothing behind in the queue.
 func TestRegistrationsDoNotGrowTheQueue(t *testing.T) {
 	q := queueOf(0)
 	for range 1000 {

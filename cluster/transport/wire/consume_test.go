@@ -25,7 +25,7 @@ var (
 	_ = sample("notified", &Notified{true})
 )
 
-// CON-41, Q-91, BUG-87
+// CON-41, Q-91
 func TestOptionalFieldsOfConsume(t *testing.T) {
 	plain := "\x02t\x00\x00"
 	require.Equal(t, plain, string(Append(nil, &Consume{Topic: "t"})))

@@ -41,7 +41,7 @@ func TestWaitersKeepATopicOpen(t *testing.T) {
 	})
 }
 
-// LOG-17, LOG-19, LOG-20, BUG-44: a consume holding an ended incarnation's closed log can reserve
+// LOG-17, LOG-19, LOG-20: a consume holding an ended incarnation's closed log can reserve
 // an offset in the successor's lease table. It releases the reservation, and the offset is
 // delivered immediately with the frontier unchanged.
 func TestReservationOnASuccessor(t *testing.T) {
@@ -94,7 +94,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 	})
 }
 
-// INF-39, COM-37, BUG-118: an ack that notifies the committer after its lease table was dropped
+// INF-39, COM-37: an ack that notifies the committer after its lease table was dropped
 // writes nothing.
 func TestAckReportedAfterADrop(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -128,7 +128,7 @@ func TestAckReportedAfterADrop(t *testing.T) {
 	})
 }
 
-// COM-50, COM-51, REC-12, S-20, BUG-124: however the creation of a lease table races with a drop,
+// COM-50, COM-51, REC-12, S-20: however the creation of a lease table races with a drop,
 // no table seeded from the old directory survives the drop.
 func TestLeaseTableCreateRacesDrop(t *testing.T) {
 	createdFirst, droppedFirst := 0, 0
