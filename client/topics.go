@@ -318,9 +318,7 @@ func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err 
 	return t, err
 }
 
-// PatchTopic updates retention, limits, partitions and schema, in that order. It is not atomic: if
-// one change is rejected, the earlier ones remain in effect and the later ones are not attempted.
-// A patch with retry settings or [Limits] makes all its changes but the schema in one step.
+// PatchTopic changes a topic. The patch takes effect as a whole, or not at all.
 func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) (t Topic, err error) {
 	op := call{method: http.MethodPatch, path: topicPath(name, ""), want: http.StatusOK}
 	if patch.RetentionMs != nil || patch.Expire != nil {

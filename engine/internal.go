@@ -117,6 +117,8 @@ type patchInternals struct {
 	// ImpliesNothing sets limits as older releases did, without tracking or durable leases. Every
 	// owner must be able to serve such a topic during an upgrade, so the simulator makes them.
 	ImpliesNothing bool
+	// Schema, if not nil, is appended in the same change. The caller validates it.
+	Schema *metastore.NextSchema
 	// nowSeconds is the Unix time of the change. AlterTopic sets it.
 	nowSeconds int64
 }

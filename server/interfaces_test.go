@@ -274,9 +274,8 @@ func TestSchemasAreConsulted(t *testing.T) {
 	patch := func(body string) reply { return n.do("PATCH", "/v1/topics/orders", []byte(body), asClient) }
 	r = patch(`{"retention_ms":0,"schema":{},"schema_base_version":2}`)
 	require.Equal(t, 409, r.status)
-	require.Contains(t, n.get("/v1/topics/orders").body, `"retention_ms":0`, "steps before the rejection are kept")
-	require.Equal(t, "unknown", r.header.Get(outcomeHeader))
-	require.Equal(t, "no_effect", patch(`{"schema":{},"schema_base_version":2}`).header.Get(outcomeHeader))
+	require.NotContains(t, n.get("/v1/topics/orders").body, `"retention_ms":0`)
+	require.Equal(t, "no_effect", r.header.Get(outcomeHeader))
 	require.Equal(t, 200, patch(`{"schema":{},"schema_base_version":1}`).status)
 	require.Len(t, n.engine.Metastore().Schemas("orders"), 2)
 }

@@ -206,9 +206,7 @@ func (a *app) topicEditCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "edit TOPIC",
 		Short: "Change a topic's settings",
-		Long: `Change a topic's settings. The server applies retention, limits, partition count and schema in that
-order. If it rejects one change, the earlier ones remain in effect. With a retry flag, it applies
-everything but the schema in one step.
+		Long: `Change a topic's settings. If any of them is rejected, none is changed.
 
 Settings without a flag are unchanged. The partition count can only grow. A new schema must accept
 everything that the old one accepts. The visibility timeout of a plain topic cannot be changed.

@@ -142,8 +142,8 @@ func (a *app) withDeadLetterTopic(
 	return t, err
 }
 
-// usesTarget reports whether a topic may be sending its dead letters to target. A rejected edit can
-// leave it so if it loses a race for the schema, which is changed last.
+// usesTarget reports whether a topic may be sending its dead letters to target. Someone else may
+// have named it since it was created.
 func usesTarget(ctx context.Context, c *client.Client, target string) bool {
 	sources, err := deadLetterSources(ctx, c, target)
 	return err != nil || len(sources) > 0

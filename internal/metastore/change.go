@@ -9,8 +9,8 @@ import (
 
 // Change operations.
 const (
-	opCreate  = "create" // may include the first schema version
-	opUpdate  = "update"
+	opCreate  = "create"  // may include the first schema version
+	opUpdate  = "update"  // may include the next schema version
 	opDelete  = "delete"  // only the topic's name and ID are set
 	opReplace = "replace" // gives the name to another incarnation with the same settings
 	opSchema  = "append-schema"
@@ -225,18 +225,23 @@ func (c *Change) checkTopic(in contents) error {
 	if now.ID != c.Topic.ID {
 		return ErrOtherIncarnation
 	}
-	switch c.Op {
-	case opUpdate:
-		return now.checkChange(c.Topic)
-	case opDelete:
+	if c.Op == opUpdate {
+		if err := now.checkChange(c.Topic); err != nil {
+			return err
+		}
+	}
+	if !c.appendsSchema() {
 		return nil
 	}
-
-	// What remains is opSchema.
 	if c.Base != len(now.Schemas) {
 		return fmt.Errorf("%w: the latest version is %d, not %d", ErrSchemaConflict, len(now.Schemas), c.Base)
 	}
 	return c.checkRoom(in, now.Schemas)
+}
+
+// appendsSchema reports whether the change adds a version to the schema of an existing topic.
+func (c *Change) appendsSchema() bool {
+	return c.Op == opSchema || (c.Op == opUpdate && c.Schema != nil)
 }
 
 func (c *Change) checkUser(in contents) error {

@@ -223,29 +223,28 @@ func (e *entry) isLinked() bool { return e != nil && (e.Parent != "" || len(e.Ch
 
 // propagateToLinks updates the links of a topic whose change is already applied to s, or rejects
 // the change. before is the topic's previous entry.
-func (s *State) propagateToLinks(op string, before *entry) error {
+func (s *State) propagateToLinks(c *Change, before *entry) error {
 	switch {
 	case !before.isLinked():
 		return nil
-	case before.Parent != "" && op == opSchema:
+	case before.Parent != "" && c.appendsSchema():
 		return fmt.Errorf("%w: %s takes its schema from its parent %s",
 			ErrLinkConflict, before.Name, before.Parent)
-	case before.Parent != "" && op == opDelete:
+	case before.Parent != "" && c.Op == opDelete:
 		s.unlink(before.Parent, before.Name)
 	}
 	for i, l := range before.Children {
 		var err error
-		switch op {
+		switch c.Op {
 		case opDelete:
 			s.unlink(before.Name, l.Child)
 		case opUpdate:
 			err = s.fits(&l, &s.entry(before.Name).Topic)
-		case opSchema:
-			if l.Remote == nil {
-				err = s.adoptSchemas(s.entry(before.Name), s.editEntry(l.Child))
-			}
 		case opReplace: // the parent's offsets restart at 0
 			s.editEntry(before.Name).Children[i].restart()
+		}
+		if err == nil && c.appendsSchema() && l.Remote == nil {
+			err = s.adoptSchemas(s.entry(before.Name), s.editEntry(l.Child))
 		}
 		if err != nil {
 			return err

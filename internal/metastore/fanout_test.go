@@ -106,6 +106,32 @@ func TestParentChangesReachChildren(t *testing.T) {
 	require.Len(t, h.Schemas("a"), 2)
 }
 
+func TestUpdateWithSchemaIsOneChange(t *testing.T) {
+	h := newLinkFixture(t)
+	require.NoError(t, h.Create(linkableTopic("parent")))
+	require.NoError(t, h.createChild("child", 0))
+	edit := func(name string, base int, maxInFlight int32) error {
+		set := func(t *Topic) error { t.MaxInFlight = maxInFlight; return nil }
+		_, err := h.UpdateWithSchema(name, relativeID, set, &NextSchema{base, json.RawMessage("{ }")})
+		return err
+	}
+	before := h.Version()
+	require.ErrorIs(t, edit("parent", 1, 7), ErrSchemaConflict)
+	require.ErrorIs(t, edit("parent", 0, -7), ErrInvalid)
+	require.ErrorIs(t, edit("child", 0, 7), ErrLinkConflict)
+	require.NoError(t, edit("parent", 0, 7))
+	require.Equal(t, before+1, h.Version())
+	parent, _ := h.Get("parent")
+	require.EqualValues(t, 7, parent.MaxInFlight)
+	require.Equal(t, []Schema{{1, json.RawMessage("{}")}}, h.Schemas("child"))
+
+	older := PutMember(Member{ID: "old", Volume: "old", Level: LevelExpire - 1})
+	require.NoError(t, h.Propose(older.always))
+	require.ErrorIs(t, edit("parent", 1, 8), ErrOlderMember)
+	require.NoError(t, edit("parent", 1, 7), "only the schema changes")
+	require.Len(t, h.Schemas("child"), 2)
+}
+
 func TestChildrenAreBounded(t *testing.T) {
 	h := newLinkFixture(t)
 	require.NoError(t, h.Create(linkableTopic("parent")))

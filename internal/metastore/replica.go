@@ -165,6 +165,13 @@ func (r proposer) CreateWithSchema(t Topic, document json.RawMessage) error {
 
 // Update implements [Store].
 func (r proposer) Update(name string, id base.Incarnation, fn func(*Topic) error) (Topic, error) {
+	return r.UpdateWithSchema(name, id, fn, nil)
+}
+
+// UpdateWithSchema implements [Store].
+func (r proposer) UpdateWithSchema(
+	name string, id base.Incarnation, fn func(*Topic) error, next *NextSchema,
+) (Topic, error) {
 	var after Topic
 	var refused error // fn's error, returned unwrapped
 	err := r.propose(func(s *State) (Change, error) {
@@ -180,7 +187,7 @@ func (r proposer) Update(name string, id base.Incarnation, fn func(*Topic) error
 		if refused != nil {
 			return Change{}, refused
 		}
-		if after == now.Topic {
+		if after == now.Topic && next == nil {
 			return Change{}, nil
 		}
 		if err := now.checkChange(&after); err != nil {
@@ -188,7 +195,7 @@ func (r proposer) Update(name string, id base.Incarnation, fn func(*Topic) error
 		}
 		proposed := after // the change is immutable, and this plan may run again
 		avoid := after.Partitions > now.Partitions && s.hasTargetsToAvoid(now.Parent)
-		return Change{Op: opUpdate, Topic: &proposed, AvoidTargets: avoid}, nil
+		return Change{Op: opUpdate, Topic: &proposed, AvoidTargets: avoid}.with(next, now)
 	})
 	if err == nil {
 		return after, nil
@@ -197,6 +204,22 @@ func (r proposer) Update(name string, id base.Incarnation, fn func(*Topic) error
 		return Topic{}, refused
 	}
 	return Topic{}, annotate("update topic", name, err)
+}
+
+// with adds a schema version to an update of the topic now, unless next is nil.
+func (c Change) with(next *NextSchema, now *entry) (_ Change, err error) {
+	if next == nil {
+		return c, nil
+	}
+	c.Base = next.Base
+	c.Schema, err = compactDocument(next.Document)
+	switch {
+	case *c.Topic == now.Topic:
+		c.Op = opSchema
+	case len(now.Children) > 0:
+		c.Level = LevelExpire // an older member would give the schema to the parent alone
+	}
+	return c, err
 }
 
 // Replace implements [Store].

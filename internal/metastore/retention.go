@@ -85,6 +85,8 @@ func (s *State) lacksWorkers(e *entry) bool {
 		return false
 	}
 	forWorkers := e.DeliveryPaused || e.Backoff != "" || e.MaxDeliveries > 0 || e.Limits != Limits{}
+	// Making the link clears the marks, but they can be set again while it exists: when an operator
+	// removes a message from a parent, in this release and in directory format 1.
 	isSource := func(other *entry) bool { return other.DeadLetterTopic == e.Name }
 	return !forWorkers && !slices.ContainsFunc(s.entries, isSource)
 }

@@ -23,6 +23,12 @@ type Schema struct {
 	Document json.RawMessage `json:"schema"`
 }
 
+// NextSchema is a version to append to a topic's schema.
+type NextSchema struct {
+	Base     int // the version that Document was checked against, or 0 for none
+	Document json.RawMessage
+}
+
 // LatestSchema returns the newest version of a topic's schema, which is 0 if there is none, and the
 // incarnation that it belongs to.
 func (s *State) LatestSchema(topic string) (Schema, base.Incarnation) {

@@ -213,7 +213,7 @@ func (s *State) applyTopic(c *Change) error {
 	if c.leavesTombstone() {
 		s.addTombstone(before.ID, s.sequence)
 	}
-	if err := s.propagateToLinks(c.Op, before); err != nil {
+	if err := s.propagateToLinks(c, before); err != nil {
 		return err
 	}
 	return s.propagateRetry(c.Topic.Name, before)
@@ -347,7 +347,7 @@ func (b *builder) involvesOthers(c *Change) bool {
 	// Any tracked topic may be another's dead-letter topic, which must exist and have no schema
 	// (M13).
 	mayBeTarget := e != nil && e.Tracked
-	return mayBeTarget && (c.Op == opDelete || c.Op == opSchema)
+	return mayBeTarget && (c.Op == opDelete || c.appendsSchema())
 }
 
 func (b *builder) applyUser(c *Change) {

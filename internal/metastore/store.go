@@ -64,6 +64,11 @@ type Store interface {
 	// settings. If it changes nothing, nothing is written. Errors: fn's, ErrNotFound, ErrInvalid,
 	// ErrRetryConflict, ErrOlderMember.
 	Update(name string, id base.Incarnation, fn func(*Topic) error) (Topic, error)
+	// UpdateWithSchema is Update and AppendSchema in one atomic change. A nil next means no schema.
+	// Errors: those of both.
+	UpdateWithSchema(
+		name string, id base.Incarnation, fn func(*Topic) error, next *NextSchema,
+	) (Topic, error)
 	// Replace atomically replaces incarnation id with incarnation t.ID. Only the ID may differ, and
 	// the schemas are kept. Errors: ErrNotFound, ErrInvalid.
 	Replace(id base.Incarnation, t Topic) error
@@ -117,7 +122,6 @@ var (
 	// ErrOtherIncarnation wraps ErrNotFound: the name now belongs to another incarnation.
 	ErrOtherIncarnation = fmt.Errorf("%w: its name belongs to another incarnation", ErrNotFound)
 	// ErrTopicChanged means that a request was checked against an earlier incarnation of its topic.
-	// Clients match the text.
 	ErrTopicChanged = errors.New("topic changed since it was read")
 	// ErrInvalid means that the settings or the change are invalid regardless of the state.
 	ErrInvalid = errors.New("invalid")
@@ -147,7 +151,6 @@ type CaseClashError struct {
 	Existing string
 }
 
-// Error contains "differs only in letter case", which clients without error codes match.
 func (e *CaseClashError) Error() string {
 	return fmt.Sprintf("topic %q differs only in letter case from the existing topic %q",
 		e.Name, e.Existing)

@@ -189,17 +189,11 @@ func (b *Broker) lossIn(stats cluster.TopicStats) (loss Loss) {
 	return loss
 }
 
-// requireNoLoss rejects steps that would delete messages which the topic still needs.
-func (c *Call) requireNoLoss(name string, steps []engine.TopicPatch) error {
-	for _, step := range steps {
-		loss, err := c.LossFrom(name, step)
-		if err != nil {
-			return err
-		}
-		if loss != (Loss{}) {
-			return lossError("nothing was changed: the retention would delete %v; "+
-				"use force to accept that", loss)
-		}
+// requireNoLoss rejects a patch that would delete messages which the topic still needs.
+func (c *Call) requireNoLoss(name string, patch engine.TopicPatch) error {
+	loss, err := c.LossFrom(name, patch)
+	if err != nil || loss == (Loss{}) {
+		return err
 	}
-	return nil
+	return lossError("nothing was changed: the retention would delete %v; use force to accept that", loss)
 }

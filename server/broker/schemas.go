@@ -46,24 +46,27 @@ func (s *schemas) first(
 	return s.next(ctx, tenant, topic, nil, nil, doc)
 }
 
-// append makes doc the latest schema of t, unless it already is. base is the version that the
-// client expects to be current, or nil. Without a base, append retries once if the schema changes
-// concurrently.
+// append validates doc as the next version of a topic's schema, and passes it to commit. It passes
+// nil if doc is the latest version already. base is the version that the client expects to be
+// current, or nil. Without a base, append retries once if the schema changes concurrently.
 func (s *schemas) append(
-	ctx context.Context, tenant string, t *metastore.Topic, base *int64, doc json.RawMessage,
-	guards ...metastore.Guard,
+	ctx context.Context, tenant, topic string, base *int64, doc json.RawMessage,
+	commit func(*metastore.NextSchema) error,
 ) error {
 	for attempt := 1; ; attempt++ {
 		var history [][]byte
-		for _, version := range s.store.Schemas(t.Name) {
+		for _, version := range s.store.Schemas(topic) {
 			history = append(history, version.Document)
 		}
-		next, err := s.next(ctx, tenant, t.Name, history, base, doc)
-		if err != nil || next == nil {
+		next, err := s.next(ctx, tenant, topic, history, base, doc)
+		if err != nil {
 			return err
 		}
+		if next == nil {
+			return commit(nil)
+		}
 
-		_, err = metastore.Guarded(s.store, guards...).AppendSchema(t.Name, t.ID, len(history), next)
+		err = commit(&metastore.NextSchema{Base: len(history), Document: next})
 		retry := errors.Is(err, metastore.ErrSchemaConflict) && base == nil && attempt == 1
 		if !retry {
 			return err

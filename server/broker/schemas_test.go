@@ -2,31 +2,30 @@ package broker
 
 import (
 	"context"
-	"encoding/json"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/server/broker/schema"
 )
 
-// overtaken is a store in which a concurrent writer adds versions first.
-type overtaken struct {
-	metastore.Store
-	others []string
-}
-
-func (o *overtaken) AppendSchema(name string, id base.Incarnation, base int, document json.RawMessage) (int, error) {
-	if len(o.others) > 0 {
-		other := o.others[0]
-		o.others = o.others[1:]
-		if _, err := o.Store.AppendSchema(name, id, base, json.RawMessage(other)); err != nil {
-			return 0, err
+// appendOvertaken appends a schema, while a concurrent writer adds one of others before each try.
+func appendOvertaken(
+	t *testing.T, s *schemas, topic metastore.Topic, base *int64, doc string, others ...string,
+) error {
+	return s.append(t.Context(), "u", topic.Name, base, []byte(doc), func(next *metastore.NextSchema) error {
+		if next == nil {
+			return nil
 		}
-	}
-	return o.Store.AppendSchema(name, id, base, document)
+		if len(others) > 0 {
+			_, err := s.store.AppendSchema(topic.Name, topic.ID, next.Base, []byte(others[0]))
+			require.NoError(t, err)
+			others = others[1:]
+		}
+		_, err := s.store.AppendSchema(topic.Name, topic.ID, next.Base, next.Document)
+		return err
+	})
 }
 
 func TestConcurrentSchemaChanges(t *testing.T) {
@@ -46,8 +45,7 @@ func TestConcurrentSchemaChanges(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			n := newRig(t, Options{})
 			topic := n.withSchema("orders", `{"type":"integer"}`)
-			s := schemas{&overtaken{n.engine.Metastore(), c.others}, n.opts.Checker}
-			err := s.append(t.Context(), "u", &topic, c.base, json.RawMessage(`{"type":["number","string"]}`))
+			err := appendOvertaken(t, &n.schemas, topic, c.base, `{"type":["number","string"]}`, c.others...)
 			all := n.engine.Metastore().Schemas("orders")
 			if c.want == "" {
 				require.NoError(t, err)
@@ -86,9 +84,9 @@ func TestSchemaChangeAppliesImmediately(t *testing.T) {
 	s := &n.schemas
 	topic := n.withSchema("orders", `{"type":"string"}`)
 	require.Error(t, s.check(t.Context(), new(schema.Request), topic.Name, []byte(`null`)))
-	require.NoError(t, s.append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":["string","null"]}`)))
+	require.NoError(t, appendOvertaken(t, s, topic, nil, `{"type":["string","null"]}`))
 	require.NoError(t, s.check(t.Context(), new(schema.Request), topic.Name, []byte(`null`)))
-	require.NoError(t, s.append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":["string","null"],"title":"t"}`)))
+	require.NoError(t, appendOvertaken(t, s, topic, nil, `{"type":["string","null"],"title":"t"}`))
 	require.Len(t, n.engine.Metastore().Schemas("orders"), 2)
 }
 
@@ -117,7 +115,7 @@ func TestCompiledSchemasAreReleased(t *testing.T) {
 	}
 	require.Len(t, cached(), 3)
 	require.NoError(t, n.engine.DeleteTopic("deleted"))
-	require.NoError(t, s.append(t.Context(), "u", &topic, nil, json.RawMessage(`{"type":"number"}`)))
+	require.NoError(t, appendOvertaken(t, s, topic, nil, `{"type":"number"}`))
 	require.Equal(t, []string{"kept"}, cached())
 }
 

@@ -169,9 +169,9 @@ func (d *direct) Create(user, topic string, partitions int, deadLetterTopic stri
 }
 
 func (d *direct) Alter(user, topic, deadLetterTopic string) error {
-	step := engine.TopicPatch{DeadLetterTopic: &deadLetterTopic, MaxDeliveries: new(1)}
+	patch := engine.TopicPatch{DeadLetterTopic: &deadLetterTopic, MaxDeliveries: new(1)}
 	return d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
-		_, err := c.AlterTopic(topic, broker.TopicChange{Steps: []engine.TopicPatch{step}})
+		_, err := c.AlterTopic(topic, broker.TopicChange{Patch: patch})
 		return err
 	})
 }

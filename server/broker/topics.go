@@ -204,96 +204,85 @@ func (c *Call) requireDeadLetterRights(source, target string) error {
 
 // TopicChange describes a change to an existing topic.
 type TopicChange struct {
-	// Steps are applied in order, and each is atomic.
-	Steps []engine.TopicPatch
-	// Schema, if not nil, becomes the latest version after the steps. SchemaBase, if not nil, is
-	// the version that the client expects to be current.
+	Patch engine.TopicPatch // may be empty
+	// Schema, if not nil, becomes the latest version. SchemaBase, if not nil, is the version that
+	// the client expects to be current.
 	Schema     json.RawMessage
 	SchemaBase *int64
-	// CheckSchemaFirst applies no step if the schema is going to be rejected. Some steps, such as
-	// one that turns tracking on, cannot be undone.
-	CheckSchemaFirst bool
-	// Force accepts steps that have a [Loss].
+	// Force accepts a patch that has a [Loss].
 	Force bool
 }
 
-// AlterTopic changes a topic and returns its new settings. The rights, the partition quota and the
-// rules of ordered topics are checked first. If a step fails after that, the earlier steps remain
-// applied.
+// AlterTopic changes a topic and returns its new settings. The change takes effect as a whole, or
+// not at all.
 func (c *Call) AlterTopic(name string, change TopicChange) (metastore.Topic, error) {
 	t, err := c.Managed(name)
 	if err != nil {
 		return t, err
 	}
-	for _, step := range change.Steps {
-		if err := c.checkStep(name, step); err != nil {
-			return t, err
-		}
-		if err := t.CheckOrder(step.Ordered, step.Partitions); err != nil {
-			return t, err
-		}
+	patch := change.Patch
+	if err := c.checkPatch(name, patch); err != nil {
+		return t, err
 	}
 	if !change.Force {
-		if err := c.requireNoLoss(name, change.Steps); err != nil {
-			return t, err
-		}
-	}
-	if change.CheckSchemaFirst && change.Schema != nil {
-		if err := c.precheckSchema(&t, change); err != nil {
+		if err := c.requireNoLoss(name, patch); err != nil {
 			return t, err
 		}
 	}
 
-	for _, step := range change.Steps {
-		t, err = c.b.queue.AlterTopic(name, step, c.Guard)
-		if err != nil {
-			return t, err
+	commit := func(next *metastore.NextSchema) (err error) {
+		switch {
+		case change.Patch != engine.TopicPatch{}:
+			patch.Schema = next
+			t, err = c.b.queue.AlterTopic(name, patch, c.Guard)
+		case next != nil:
+			_, err = c.Store().AppendSchema(name, t.ID, next.Base, next.Document)
 		}
-		c.partlyDone = true
+		return err
 	}
 	if change.Schema == nil {
-		return t, nil
+		err = commit(nil)
+	} else {
+		err = c.withNextSchema(name, change, commit)
 	}
-	c.requireSchemaQuota(func(s *metastore.State) int64 { // each child gets a copy
-		return int64(len(change.Schema) * (1 + len(s.Children(name))))
-	})
-	return t, c.appendSchema(&t, change, c.Guard)
+	return t, err
 }
 
-// checkStep checks the rights and the quota that a patch needs besides ownership.
-func (c *Call) checkStep(name string, step engine.TopicPatch) error {
-	if step.DeadLetterTopic != nil {
-		if err := c.requireDeadLetterRights(name, *step.DeadLetterTopic); err != nil {
+// checkPatch checks the rights and the quota that a patch needs besides ownership.
+func (c *Call) checkPatch(name string, patch engine.TopicPatch) error {
+	if patch.DeadLetterTopic != nil {
+		if err := c.requireDeadLetterRights(name, *patch.DeadLetterTopic); err != nil {
 			return err
 		}
 	}
-	if step.Partitions == nil {
+	if patch.Partitions == nil {
 		return nil
 	}
 	return c.requireQuota(func(s *metastore.State) footprint {
 		now, _ := s.Topic(name)
-		added := int64(*step.Partitions) - int64(now.Partitions)
+		added := int64(*patch.Partitions) - int64(now.Partitions)
 		return footprint{partitions: added, cursors: added * int64(len(s.Children(name)))}
 	})
 }
 
-// precheckSchema returns the error that appending the schema would return now.
-func (c *Call) precheckSchema(t *metastore.Topic, change TopicChange) error {
-	// A guard runs only after the schema has passed its checks. This one then stops the append.
-	acceptable := errors.New("acceptable")
-	err := c.appendSchema(t, change, func(*metastore.State) error { return acceptable })
-	if errors.Is(err, acceptable) {
-		return nil
-	}
-	return err
-}
-
-func (c *Call) appendSchema(t *metastore.Topic, change TopicChange, guard metastore.Guard) error {
-	if err := c.reserveCompiling(t.Name, change.Schema); err != nil {
+// withNextSchema is [schemas.append] within the user's limits.
+func (c *Call) withNextSchema(
+	name string, change TopicChange, commit func(*metastore.NextSchema) error,
+) error {
+	if err := c.reserveCompiling(name, change.Schema); err != nil {
 		return err
 	}
 	defer c.ReleaseDecoding()
-	return c.b.schemas.append(c.client.Context(), c.tenant().Name, t, change.SchemaBase, change.Schema, guard)
+	withinQuota := func(next *metastore.NextSchema) error {
+		if next != nil {
+			c.requireSchemaQuota(func(s *metastore.State) int64 { // each child gets a copy
+				return int64(len(change.Schema) * (1 + len(s.Children(name))))
+			})
+		}
+		return commit(next)
+	}
+	ctx := c.client.Context()
+	return c.b.schemas.append(ctx, c.tenant().Name, name, change.SchemaBase, change.Schema, withinQuota)
 }
 
 // SetDeliveryPaused pauses or resumes a topic, and returns its settings. If some of its owners do

@@ -228,10 +228,8 @@ func (d *declaration) change(c *broker.Call, t *existing, differing []setting) e
 	}
 
 	r := requestFor(differing)
-	change := broker.TopicChange{Schema: r.schema, Force: true} // Plan has counted the losses
-	if r.TopicPatch != (engine.TopicPatch{}) {
-		change.Steps, change.CheckSchemaFirst = []engine.TopicPatch{r.TopicPatch}, true
-	}
+	// Plan has counted the losses.
+	change := broker.TopicChange{Patch: r.TopicPatch, Schema: r.schema, Force: true}
 	if _, err := c.AlterTopic(d.name, change); err != nil || r.parent == "" {
 		return err
 	}

@@ -218,7 +218,7 @@ func setQueueAttributes(x *exchange) error {
 
 // alter applies a patch to the request's queue, in one atomic change.
 func (x *exchange) alter(patch engine.TopicPatch) error {
-	_, err := x.call.AlterTopic(x.queue, broker.TopicChange{Steps: []engine.TopicPatch{patch}})
+	_, err := x.call.AlterTopic(x.queue, broker.TopicChange{Patch: patch})
 	return x.explainLoss(err, "edit", "--retention DURATION --force")
 }
 
