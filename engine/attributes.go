@@ -12,6 +12,7 @@ import (
 	"narad/engine/internal/partition"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/internal/record"
 	"narad/segment"
 )
@@ -64,7 +65,8 @@ func (t *topic) needsTracked(feature string) error {
 	if t.settings.Load().Tracked {
 		return nil
 	}
-	return fmt.Errorf("%w: %s needs it; set tracked on topic %s", ErrNotTracked, feature, t.info.Name)
+	return fmt.Errorf("%w: %w", ErrNotTracked,
+		phrase.Errorf("%s needs it; %v", feature, phrase.TurnOn("tracked", t.info.Name)))
 }
 
 // checkVisibility validates the lease duration that a request asks for, where 0 means the default.
@@ -164,7 +166,8 @@ func (t *topic) checkDelay(delay time.Duration) error {
 // checkDelayIn rejects a delay or backoff during which any message of t would expire.
 func checkDelayIn(t *metastore.Topic, delay time.Duration) error {
 	if ms := t.ExpiryMs(); ms > 0 && delay.Milliseconds() >= ms {
-		allowed := fmt.Sprintf("less than %v, after which topic %s expires its messages", millis(ms), t.Name)
+		allowed := fmt.Sprintf("less than %v, after which topic %s expires its messages",
+			time.Duration(ms)*time.Millisecond, t.Name)
 		return outOfRange("delay", delay, allowed)
 	}
 	return nil

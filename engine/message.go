@@ -11,17 +11,19 @@ import (
 	"narad/engine/private"
 	"narad/engine/waitqueue"
 	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/phrase"
 )
 
 // Limits on messages, topics and requests.
 const (
-	MaxPayload    = 1 << 20   // maximum payload size in bytes
-	MaxKey        = 1 << 16   // maximum key size in bytes
-	MaxPartitions = 108       // maximum number of partitions per topic
-	MaxWait       = time.Hour // maximum [ConsumeRequest.Wait]
+	MaxPayload    = 1 << 20                 // maximum payload size in bytes
+	MaxKey        = 1 << 16                 // maximum key size in bytes
+	MaxPartitions = metastore.MaxPartitions // maximum number of partitions per topic: 108
+	MaxWait       = time.Hour               // maximum [ConsumeRequest.Wait]
 	// MaxCap is the maximum of [TopicSpec.MaxInFlight] and [TopicSpec.MaxAckedAhead]. It bounds the
 	// memory used by a lease table.
-	MaxCap = 1 << 20
+	MaxCap = metastore.MaxCap // 1,048,576
 	// MaxDurableLeases is the maximum of [TopicSpec.MaxInFlight] with [TopicSpec.DurableLeases]. It
 	// bounds the checkpoint that a move sends in one piece.
 	MaxDurableLeases = 1 << 17
@@ -29,7 +31,12 @@ const (
 
 // outOfRange returns an ErrInvalid that names a field, its value and its range.
 func outOfRange(field string, value any, allowed string) error {
-	return fmt.Errorf("%w: %s is %v, must be %s", ErrInvalid, field, value, allowed)
+	return invalidf("%v is %v, must be %s", phrase.Field(field), value, allowed)
+}
+
+// invalidf returns an ErrInvalid with a text as from [phrase.Sprintf].
+func invalidf(format string, args ...any) error {
+	return fmt.Errorf("%w: %w", ErrInvalid, phrase.Errorf(format, args...))
 }
 
 // AnyPartition is the index of a [PartitionSelector] that is not pinned.

@@ -6,6 +6,7 @@ import (
 
 	"narad/engine/internal/partition"
 	"narad/engine/private"
+	"narad/internal/phrase"
 )
 
 var errOtherIncarnation = fmt.Errorf("%w: %w", ErrMessageGone, ErrTopicChanged)
@@ -22,7 +23,8 @@ func (t *topic) durable() bool { return t.settings.Load().DurableLeases }
 func (e *core) durableTopic(name string) (*topic, error) {
 	t, err := e.topic(name)
 	if err == nil && !t.durable() {
-		return nil, fmt.Errorf("%w: set durable_leases on topic %s", ErrNotDurable, name)
+		return nil, fmt.Errorf("%w: %w", ErrNotDurable,
+			phrase.Errorf("%v", phrase.TurnOn("durable_leases", name)))
 	}
 	return t, err
 }

@@ -5,11 +5,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"math"
 	"time"
 
 	"narad/engine/private"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 )
 
 // Topic holds the current settings of a topic. See [TopicSpec] for their meaning.
@@ -55,52 +55,28 @@ type Topic struct {
 	ModifiedAt time.Time
 }
 
+// The settings are copied between these types, and checked, as [metastore.Settings] says.
+var (
+	topicForm = metastore.FormOf[Topic]()
+	specForm  = metastore.FormOf[TopicSpec]()
+	patchForm = metastore.FormOf[TopicPatch]()
+)
+
 // topicOf converts a metastore record.
 func topicOf(t metastore.Topic) Topic {
-	var backoff []time.Duration
-	for _, ms := range t.Backoff.DelaysMs() {
-		backoff = append(backoff, millis(ms))
+	topic := Topic{
+		Name:           t.Name,
+		ID:             t.ID,
+		CreatedAt:      time.Unix(t.CreatedAt, 0),
+		Owner:          t.Owner,
+		DeliveryPaused: t.DeliveryPaused,
+		Expire:         t.Tracked && t.Expires(),
+		Properties:     t.Properties.Map(),
+		Tags:           t.Tags.Map(),
+		ModifiedAt:     private.Time(1000 * t.ModifiedAt),
 	}
-	return Topic{
-		Name:            t.Name,
-		ID:              t.ID,
-		CreatedAt:       time.Unix(t.CreatedAt, 0),
-		Owner:           t.Owner,
-		Partitions:      int(t.Partitions),
-		Visibility:      millis(t.VisibilityMs),
-		Retention:       millis(t.RetentionMs),
-		MaxInFlight:     int(t.MaxInFlight),
-		MaxAckedAhead:   int(t.MaxAckedAhead),
-		DeleteAcked:     t.DeleteAcked,
-		MaxSizeBytes:    t.MaxSizeBytes,
-		DeliveryPaused:  t.DeliveryPaused,
-		Concurrency:     int(t.Concurrency),
-		Rate:            t.Rate,
-		Burst:           millis(t.BurstMs),
-		Fair:            t.Fair,
-		KeyConcurrency:  int(t.KeyConcurrency),
-		KeyRate:         t.KeyRate,
-		Weights:         t.Weights.Map(),
-		Tracked:         t.Tracked,
-		Expire:          t.Tracked && t.Expires(),
-		Backoff:         backoff,
-		MaxDeliveries:   int(t.MaxDeliveries),
-		DeadLetterTopic: t.DeadLetterTopic,
-		DedupWindow:     millis(t.DedupWindowMs),
-		DedupRecords:    int(t.DedupRecords),
-		DurableLeases:   t.DurableLeases,
-		Ordered:         t.Ordered,
-		Properties:      t.Properties.Map(),
-		Tags:            t.Tags.Map(),
-		ModifiedAt:      private.Time(1000 * t.ModifiedAt),
-	}
-}
-
-// millis converts a setting to a duration. It saturates, because the HTTP API accepts a retention
-// beyond the 292 years that a duration can hold.
-func millis(ms int64) time.Duration {
-	const longest = math.MaxInt64 / int64(time.Millisecond)
-	return time.Duration(min(ms, longest)) * time.Millisecond
+	topicForm.Set(&topic, metastore.TopicForm.Get(&t))
+	return topic
 }
 
 // Rate is N leases Per time.Second, time.Minute or time.Hour, from one a minute to 10,000 a second.
@@ -209,20 +185,25 @@ type TopicSpec struct {
 }
 
 // HasLimits reports whether s has a setting that is exact only with one partition.
-func (s TopicSpec) HasLimits() bool { return s.limits().Throttles() || s.Fair || len(s.Weights) > 0 }
+func (s TopicSpec) HasLimits() bool {
+	return s.Concurrency != 0 || s.Rate.IsSet() || s.Fair || s.needsFair()
+}
+
+func (s TopicSpec) needsFair() bool {
+	return s.KeyConcurrency != 0 || s.KeyRate.IsSet() || len(s.Weights) > 0
+}
 
 // CheckImplied returns an error wrapping [ErrInvalid] if patch turns off a setting that its limits
 // imply, or Fair although s, which has the patch's values, implies it.
 func (s TopicSpec) CheckImplied(patch TopicPatch) error {
 	switch implied := (TopicSpec{}).withImplied(TopicSpec{}.With(patch)); {
-	case s.limits().NeedsFair() && !valueOr(patch.Fair, true):
-		return fmt.Errorf("%w: fair is false, but key_concurrency, key_rate and weights need it; "+
-			"remove them too", ErrInvalid)
+	case s.needsFair() && !valueOr(patch.Fair, true):
+		return invalidf("{fair} is false, but {key_concurrency}, {key_rate} and {weights} need it; " +
+			"remove them too")
 	case implied.Tracked && !valueOr(patch.Tracked, true):
-		return fmt.Errorf("%w: tracked is false, but a limit needs it; leave it out", ErrInvalid)
+		return invalidf("{tracked} is false, but a limit needs it; leave it out")
 	case implied.DurableLeases && !valueOr(patch.DurableLeases, true):
-		return fmt.Errorf("%w: durable_leases is false, but a concurrency needs it; leave it out",
-			ErrInvalid)
+		return invalidf("{durable_leases} is false, but a concurrency needs it; leave it out")
 	}
 	return nil
 }
@@ -281,7 +262,7 @@ func (privateFuncs) MissingImplied(t *metastore.Topic) (patch TopicPatch, lacks 
 }
 
 // IsTracked reports whether s sets or implies Tracked.
-func (s TopicSpec) IsTracked() bool { return s.asNew().retry().Tracked }
+func (s TopicSpec) IsTracked() bool { return s.asNew().unchecked().Tracked }
 
 func (s TopicSpec) withDefaults() TopicSpec {
 	s.Partitions = cmp.Or(s.Partitions, 3)
@@ -294,97 +275,10 @@ func (s TopicSpec) withDefaults() TopicSpec {
 
 // Validate returns an error wrapping [ErrInvalid] if a setting is out of range. It does not check
 // the name.
-func (s TopicSpec) Validate() error { return s.asNew().withDefaults().validate() }
-
-func (s TopicSpec) validate() error {
-	switch {
-	case s.Partitions < 1 || s.Partitions > MaxPartitions:
-		return outOfRange("partitions", s.Partitions, fmt.Sprintf("1 to %d", MaxPartitions))
-	case s.Replicas != 0 && s.Replicas != 1 && s.Replicas != metastore.ReplicationFactor:
-		return outOfRange("replicas", s.Replicas, "1 or 3")
-	case s.Visibility < time.Millisecond || s.Visibility%time.Millisecond != 0:
-		return outOfRange("visibility timeout", s.Visibility, "a positive whole number of milliseconds")
-	case s.Retention%time.Millisecond != 0:
-		return outOfRange("retention", s.Retention, "a whole number of milliseconds")
-	case s.RetentionMs != 0 && s.RetentionMs < time.Hour.Milliseconds(): // RET-01
-		return outOfRange("retention_ms", s.RetentionMs, "0 (forever) or at least 3600000")
-	case s.MaxInFlight < 1 || s.MaxInFlight > MaxCap:
-		return outOfRange("max_in_flight_per_partition", s.MaxInFlight, fmt.Sprintf("1 to %d", MaxCap))
-	case (s.DurableLeases || s.Ordered) && s.MaxInFlight > MaxDurableLeases:
-		return outOfRange("max_in_flight_per_partition", s.MaxInFlight,
-			fmt.Sprintf("at most %d with durable_leases", MaxDurableLeases))
-	case s.MaxAckedAhead < 1 || s.MaxAckedAhead > MaxCap:
-		return outOfRange("max_acked_ahead_per_partition", s.MaxAckedAhead, fmt.Sprintf("1 to %d", MaxCap))
-	case s.MaxSizeBytes < 0:
-		return outOfRange("max_size_bytes", s.MaxSizeBytes, "positive, or 0 for no limit")
-	}
-	if s.Burst%time.Millisecond != 0 {
-		return outOfRange("burst", s.Burst, "a whole number of milliseconds")
-	}
-	if err := s.limits().Validate(s.retry()); err != nil {
-		return invalidError{err}
-	}
-	for _, d := range append([]time.Duration{s.DedupWindow}, s.Backoff...) {
-		if d%time.Millisecond != 0 {
-			return outOfRange("a backoff or deduplication window", d, "a whole number of milliseconds")
-		}
-	}
-	if err := s.retry().Validate(s.Name); err != nil {
-		return invalidError{err}
-	}
-	if err := s.annotations().Validate(s.retry().Tracked); err != nil {
-		return invalidError{err}
-	}
-	return nil
+func (s TopicSpec) Validate() error {
+	_, err := s.asNew().checked()
+	return err
 }
-
-func (s TopicSpec) annotations() metastore.Annotations {
-	return metastore.Annotations{
-		Properties: metastore.NewLabels(s.Properties),
-		Tags:       metastore.NewLabels(s.Tags),
-	}
-}
-
-// invalidError is an [ErrInvalid] with the text of an error that already says so.
-type invalidError struct{ error }
-
-func (invalidError) Is(target error) bool { return target == ErrInvalid }
-
-// retry returns the retry settings as the metastore holds them.
-func (s TopicSpec) retry() metastore.Retry {
-	delays := make([]int64, len(s.Backoff))
-	for i, d := range s.Backoff {
-		delays[i] = d.Milliseconds()
-	}
-	return metastore.Retry{
-		Tracked:         s.Tracked || s.Expire || s.limits().Fair,
-		Backoff:         metastore.NewBackoff(delays...),
-		MaxDeliveries:   clamp(s.MaxDeliveries),
-		DeadLetterTopic: s.DeadLetterTopic,
-		DedupWindowMs:   s.DedupWindow.Milliseconds(),
-		DedupRecords:    clamp(s.DedupRecords),
-		DurableLeases:   s.DurableLeases,
-		Ordered:         s.Ordered,
-	}.WithDefaults()
-}
-
-// limits returns the limits as the metastore holds them.
-func (s TopicSpec) limits() metastore.Limits {
-	l := metastore.Limits{
-		Concurrency:    clamp(s.Concurrency),
-		Rate:           s.Rate,
-		BurstMs:        s.Burst.Milliseconds(),
-		KeyConcurrency: clamp(s.KeyConcurrency),
-		KeyRate:        s.KeyRate,
-		Weights:        metastore.NewWeights(s.Weights),
-	}
-	l.Fair = s.Fair || l.NeedsFair()
-	return l
-}
-
-// clamp converts a count to an int32 without wrapping around, so that a value that is out of range
-// stays out of range.
-func clamp(n int) int32 { return int32(min(max(n, -1), math.MaxInt32)) }
 
 // record validates the name and settings, and returns the metastore record. The caller sets the
 // incarnation and creation time.
@@ -392,28 +286,58 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 	if err := metastore.ValidateName(s.Name); err != nil {
 		return metastore.Topic{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
+	return s.checked()
+}
+
+// checked is like record, but accepts any name.
+func (s TopicSpec) checked() (metastore.Topic, error) {
 	s = s.withDefaults()
-	t := metastore.Topic{
-		Name:          s.Name,
-		Partitions:    int32(s.Partitions),
-		RetentionMs:   s.RetentionMs,
-		VisibilityMs:  s.Visibility.Milliseconds(),
-		MaxInFlight:   int32(s.MaxInFlight),
-		MaxAckedAhead: int32(s.MaxAckedAhead),
-		DeleteAcked:   s.DeleteAcked,
-		MaxSizeBytes:  s.MaxSizeBytes,
-		Owner:         s.Owner,
-		Marks:         s.Marks,
-		Retry:         s.retry(),
-		Limits:        s.limits(),
-		Annotations:   s.annotations(),
+	values := specForm.Get(&s)
+	if s.MaxSizeBytes > 0 { // a server has a minimum, but simulated topics are small
+		delete(values, "max_size_bytes")
 	}
+	if err := values.Check(); err != nil {
+		return metastore.Topic{}, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+
+	t := s.unchecked()
+	switch {
+	case s.Retention%time.Millisecond != 0: // values has RetentionMs instead
+		return t, outOfRange("retention", s.Retention, "a whole number of milliseconds")
+	case s.Replicas != 0 && s.Replicas != 1 && s.Replicas != metastore.ReplicationFactor:
+		return t, outOfRange("replicas", s.Replicas, "1 or 3")
+	case t.DurableLeases && s.MaxInFlight > MaxDurableLeases:
+		return t, invalidf("{max_in_flight_per_partition} is %d, must be at most %d with {durable_leases}",
+			s.MaxInFlight, MaxDurableLeases)
+	}
+	err := cmp.Or(t.Limits.Validate(t.Retry), t.Retry.Validate(t.Name), t.Annotations.Validate(t.Tracked))
+	if err != nil {
+		return t, invalidError{err}
+	}
+	return t, nil
+}
+
+// unchecked returns the record for s, with what its settings imply.
+func (s TopicSpec) unchecked() metastore.Topic {
+	t := metastore.Topic{Name: s.Name, Owner: s.Owner, Marks: s.Marks}
+	metastore.TopicForm.Set(&t, specForm.Get(&s))
+	t.Properties, t.Tags = metastore.NewLabels(s.Properties), metastore.NewLabels(s.Tags)
 	if s.Replicas > 1 {
 		t.Replicas = metastore.ReplicationFactor
 	}
+	t.Fair = t.Fair || s.needsFair()
+	t.Tracked = t.Tracked || t.Fair || s.Expire
+	t.Retry = t.Retry.WithDefaults()
 	t.SetExpires(s.Expire)
-	return t, s.validate()
+	return t
 }
+
+// invalidError is an [ErrInvalid] with the text of an error that already says so.
+type invalidError struct{ error }
+
+func (invalidError) Is(target error) bool { return target == ErrInvalid }
+
+func (e invalidError) Unwrap() error { return e.error }
 
 // TopicPatch holds new settings for [Engine.AlterTopic]; see [TopicSpec] for their meaning. A nil
 // field leaves its setting unchanged, and at least one field must be set.
@@ -507,8 +431,8 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	}
 	spec := patch.specFor(t)
 	if spec.Partitions < int(t.Partitions) {
-		return t, fmt.Errorf("%w: %d partitions requested, but the topic has %d and cannot shrink",
-			ErrInvalid, spec.Partitions, t.Partitions)
+		return t, invalidf("{partitions} is %d, but the topic has %d and cannot shrink",
+			spec.Partitions, t.Partitions)
 	}
 	if err := spec.CheckImplied(patch); err != nil {
 		return t, err
@@ -520,20 +444,17 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 
 	turnsTrackedOff := patch.Tracked != nil && !*patch.Tracked
 	if after.Tracked && turnsTrackedOff {
-		return t, fmt.Errorf("%w: tracked cannot be turned off, and every retry setting needs it; leave it out",
-			ErrInvalid)
+		return t, invalidf("{tracked} cannot be turned off, and every retry setting needs it; leave it out")
 	}
 	if t.DurableLeases && !spec.DurableLeases {
-		return t, fmt.Errorf("%w: durable_leases cannot be turned off", ErrInvalid)
+		return t, invalidf("{durable_leases} cannot be turned off")
 	}
 	if patch.Visibility != nil && !after.Tracked {
-		return t, fmt.Errorf("%w: the visibility timeout of a plain topic cannot be changed; also set tracked",
-			ErrInvalid)
+		return t, invalidf("{visibility_timeout_ms} of a plain topic cannot be changed; also set {tracked}")
 	}
 
 	if patch.Expire != nil && !after.Tracked {
-		return t, fmt.Errorf("%w: a plain topic always expires its messages; also set tracked",
-			ErrInvalid)
+		return t, invalidf("a plain topic always expires its messages; with {expire}, also set {tracked}")
 	}
 
 	// The backoff is checked only if the patch affects its rule. A stored topic may break the rule,
@@ -568,71 +489,27 @@ func (patch TopicPatch) modifies(before, after metastore.Topic) bool {
 // specFor returns the settings of t with the patch's values in their place. Going through a
 // TopicSpec gives a changed topic the same defaults and checks as a new one.
 func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
-	now := topicOf(t)
 	spec := TopicSpec{
-		Name:            now.Name,
-		Partitions:      now.Partitions,
-		Visibility:      now.Visibility,
-		MaxInFlight:     now.MaxInFlight,
-		MaxAckedAhead:   now.MaxAckedAhead,
-		DeleteAcked:     now.DeleteAcked,
-		MaxSizeBytes:    now.MaxSizeBytes,
-		Owner:           now.Owner,
-		Concurrency:     now.Concurrency,
-		Rate:            now.Rate,
-		Burst:           now.Burst,
-		Fair:            now.Fair,
-		KeyConcurrency:  now.KeyConcurrency,
-		KeyRate:         now.KeyRate,
-		Weights:         now.Weights,
-		Tracked:         now.Tracked,
-		Expire:          now.Expire,
-		Backoff:         now.Backoff,
-		MaxDeliveries:   now.MaxDeliveries,
-		DeadLetterTopic: now.DeadLetterTopic,
-		DedupWindow:     now.DedupWindow,
-		DedupRecords:    now.DedupRecords,
-		DurableLeases:   now.DurableLeases,
-		Ordered:         now.Ordered,
-		Properties:      now.Properties,
-		Tags:            now.Tags,
+		Name: t.Name, Owner: t.Owner, Expire: t.Tracked && t.Expires(),
+		Properties: t.Properties.Map(), Tags: t.Tags.Map(),
 	}
 	spec.Replicas = int(t.Replicas)
-	spec.RetentionMs = t.RetentionMs // now.Retention may be saturated
+	specForm.Set(&spec, metastore.TopicForm.Get(&t))
 	return spec.EditedWith(patch)
 }
 
 // With returns s with the values of a patch in their place. It validates nothing.
 func (s TopicSpec) With(patch TopicPatch) TopicSpec {
-	s.Partitions = valueOr(patch.Partitions, s.Partitions)
-	s.Visibility = valueOr(patch.Visibility, s.Visibility)
-	s.MaxInFlight = valueOr(patch.MaxInFlight, s.MaxInFlight)
-	s.MaxAckedAhead = valueOr(patch.MaxAckedAhead, s.MaxAckedAhead)
-	s.DeleteAcked = valueOr(patch.DeleteAcked, s.DeleteAcked)
-	s.MaxSizeBytes = valueOr(patch.MaxSizeBytes, s.MaxSizeBytes)
-	s.Concurrency = valueOr(patch.Concurrency, s.Concurrency)
-	s.Rate = valueOr(patch.Rate, s.Rate)
-	s.Burst = valueOr(patch.Burst, s.Burst)
-	s.Fair = valueOr(patch.Fair, s.Fair)
-	s.KeyConcurrency = valueOr(patch.KeyConcurrency, s.KeyConcurrency)
-	s.KeyRate = valueOr(patch.KeyRate, s.KeyRate)
-	s.Weights = valueOr(patch.Weights, s.Weights)
-	s.Tracked = s.Tracked || valueOr(patch.Tracked, false)
-	s.Expire = valueOr(patch.Expire, s.Expire)
-	s.Backoff = valueOr(patch.Backoff, s.Backoff)
-	s.MaxDeliveries = valueOr(patch.MaxDeliveries, s.MaxDeliveries)
-	s.DeadLetterTopic = valueOr(patch.DeadLetterTopic, s.DeadLetterTopic)
-	s.DedupWindow = valueOr(patch.DedupWindow, s.DedupWindow)
-	s.DedupRecords = valueOr(patch.DedupRecords, s.DedupRecords)
-	s.DurableLeases = valueOr(patch.DurableLeases, s.DurableLeases)
-	s.Ordered = valueOr(patch.Ordered, s.Ordered)
+	wasTracked := s.Tracked
+	specForm.Set(&s, patchForm.Get(&patch))
+	s.Tracked = s.Tracked || wasTracked
 	s.Properties = patch.Properties.applyTo(s.Properties)
 	s.Tags = patch.Tags.applyTo(s.Tags)
 	switch {
 	case patch.Retention != nil:
 		s.Retention, s.RetentionMs = *patch.Retention, 0
 	case patch.RetentionMs != nil:
-		s.Retention, s.RetentionMs = 0, *patch.RetentionMs
+		s.Retention = 0
 	}
 	return s
 }
@@ -648,9 +525,9 @@ func valueOr[T any](p *T, fallback T) T {
 func checkBackoff(t *metastore.Topic) error {
 	for _, ms := range t.Backoff.DelaysMs() {
 		if expiryMs := t.ExpiryMs(); expiryMs > 0 && ms >= expiryMs {
-			return fmt.Errorf("%w: backoff_ms has a delay of %d, which outlasts retention_ms of %d; "+
-				"shorten the backoff, raise the retention or turn expire off",
-				ErrInvalid, ms, expiryMs)
+			return invalidf("{backoff_ms} has a delay of %v, which outlasts {retention_ms} of %v; "+
+				"shorten the backoff, raise the retention or turn {expire} off",
+				phrase.Millis(ms), phrase.Millis(expiryMs))
 		}
 	}
 	return nil

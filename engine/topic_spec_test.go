@@ -25,6 +25,16 @@ func TestTopicSpecRanges(t *testing.T) {
 	require.NoError(t, TopicSpec{MaxInFlight: MaxCap}.Validate())
 }
 
+// A setting without a field would be dropped silently.
+func TestTypesHaveEverySetting(t *testing.T) {
+	all := specForm.Get(&TopicSpec{})
+	require.Len(t, all, len(metastore.Settings))
+	require.Len(t, topicForm.Get(&Topic{}), len(all))
+	var patch TopicPatch
+	patchForm.Set(&patch, all)
+	require.Len(t, patchForm.Get(&patch), len(all))
+}
+
 // LIM-08: an edit gives a topic the same settings as a creation with the same values.
 func TestEditImpliesWhatCreationDoes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -102,7 +112,7 @@ func TestTopicPatchOfRetrySettings(t *testing.T) {
 	// An older release allowed a backoff that outlasts the retention.
 	old := plain
 	old.RetentionMs = time.Hour.Milliseconds()
-	old.Retry = TopicSpec{Backoff: []time.Duration{2 * time.Hour}}.retry()
+	old.Retry = TopicSpec{Backoff: []time.Duration{2 * time.Hour}}.unchecked().Retry
 	_, err = TopicPatch{MaxInFlight: new(1)}.apply(old)
 	require.NoError(t, err)
 

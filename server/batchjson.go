@@ -15,6 +15,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/frames"
+	"narad/internal/phrase"
 	"narad/internal/textfile"
 	"narad/server/broker"
 	"narad/server/internal/httpfront"
@@ -367,14 +368,15 @@ func (m *rawMessage) decodeAttributes(out *engine.Message) (err error) {
 	if m.id != nil {
 		id, ok := exactString(m.id)
 		if !ok || id == "" || len(id) > engine.MaxID {
-			return badf("id must be a string of 1 to %d bytes of UTF-8", engine.MaxID)
+			return badf("{id} must be a string of 1 to %d bytes of UTF-8", engine.MaxID)
 		}
 		out.ID = id
 	}
 	if m.delayMs != nil {
 		ms, err := parseJSONInt(m.delayMs, 64)
 		if err != nil || ms < 0 || ms > engine.MaxDelay.Milliseconds() {
-			return badf("delay_ms must be an integer between 0 and %d", engine.MaxDelay.Milliseconds())
+			return badf("{delay_ms} must be an integer between 0 and %v",
+				phrase.Millis(engine.MaxDelay.Milliseconds()))
 		}
 		out.Delay = time.Duration(ms) * time.Millisecond
 	}
@@ -555,7 +557,7 @@ func decodePartition(raw []byte) (int32, error) {
 	}
 	n, err := parseJSONInt(raw, 32)
 	if err != nil || n < 0 {
-		return 0, badf("partition must be a non-negative integer")
+		return 0, badf("{partition} must be a non-negative integer")
 	}
 	return int32(n), nil
 }

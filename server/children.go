@@ -8,6 +8,7 @@ import (
 
 	"narad/cluster/remote"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/server/broker"
 	"narad/server/internal/httpfront"
 )
@@ -41,6 +42,11 @@ type attachRequest struct {
 
 // maxDelayMs is the maximum fan-out delay, one year, in milliseconds.
 const maxDelayMs = metastore.MaxDelayMs
+
+func badDelay(field string, ms int64) error {
+	return badf("%v is %v, must be between 0 and %v",
+		phrase.Field(field), phrase.Millis(ms), phrase.Millis(maxDelayMs))
+}
 
 // childRequest decodes the body of a children route. These routes respond 400 rather than 413 to an
 // oversized body.
@@ -83,9 +89,9 @@ func (q *attachRequest) check(parent string) error {
 	case q.Child == parent && q.Remote == "":
 		return errOwnChild
 	case q.DelayMs < 0 || q.DelayMs > maxDelayMs:
-		return badf("delay_ms is %d, must be between 0 and %d", q.DelayMs, int64(maxDelayMs))
+		return badDelay("delay_ms", q.DelayMs)
 	case q.Remote == "" && hasRemoteSettings:
-		return badf("remote_topic, from, lanes and dry_run require remote")
+		return badf("{remote_topic}, {from}, {lanes} and {dry_run} require {remote}")
 	}
 	if err := metastore.ValidateName(q.Child); err != nil {
 		return badf("child: %s", err)
@@ -136,7 +142,7 @@ func (s *Server) pauseChild(x *exchange) error {
 	}
 	unprintable := func(r rune) bool { return !unicode.IsPrint(r) }
 	if len(req.Reason) > metastore.MaxPauseReason || strings.ContainsFunc(req.Reason, unprintable) {
-		return badf("reason must be at most %d bytes of printable text", metastore.MaxPauseReason)
+		return badf("{reason} must be at most %d bytes of printable text", metastore.MaxPauseReason)
 	}
 	return s.setPause(x, parent, metastore.Pause{
 		Paused: true, Reason: req.Reason, By: x.call.User(), AtMs: x.s.broker.Env().Time().UnixMilli(),

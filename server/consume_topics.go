@@ -11,6 +11,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/internal/frames"
+	"narad/internal/phrase"
 	"narad/server/broker"
 )
 
@@ -148,7 +149,7 @@ func (p *batchParser) count(name string, limit int64) (int, error) {
 	}
 	n, err := parseJSONInt(v, 32)
 	if err != nil || n < 1 || n > limit {
-		return 0, badf("%s must be an integer between 1 and %d", name, limit)
+		return 0, badf("%v must be an integer between 1 and %d", phrase.Field(name), limit)
 	}
 	return int(n), nil
 }

@@ -9,29 +9,13 @@ import (
 	"narad/cluster/health"
 	"narad/engine"
 	"narad/engine/private"
-	"narad/internal/base"
 	"narad/internal/metastore"
 )
 
 // topicBody is the wire form of a topic.
 type topicBody struct {
-	Name          string           `json:"name"`
-	ID            base.Incarnation `json:"id"`
-	Partitions    int32            `json:"partitions"`
-	RetentionMs   int64            `json:"retention_ms"`
-	VisibilityMs  int64            `json:"visibility_timeout_ms"`
-	MaxInFlight   int32            `json:"max_in_flight_per_partition"`
-	MaxAckedAhead int32            `json:"max_acked_ahead_per_partition"`
-	CreatedAt     int64            `json:"created_at"` // Unix seconds
-	Owner         string           `json:"owner,omitempty"`
-	DeleteAcked   bool             `json:"delete_acked,omitempty"`
-	Expire        bool             `json:"expire,omitempty"` // never set in a plain topic
-	MaxSizeBytes  int64            `json:"max_size_bytes,omitempty"`
-	Replicas      int32            `json:"replicas,omitempty"`
-	// DeliveryPaused is the topic's own pause. linksBody.Paused is that of the link to its parent.
-	DeliveryPaused bool `json:"delivery_paused,omitempty"`
-	metastore.Retry
-	metastore.Limits
+	metastore.Topic      // from [metastore.Topic.Public]
+	Expire          bool `json:"expire,omitempty"` // never set in a plain topic
 	linksBody
 }
 
@@ -101,25 +85,10 @@ type retriesBody struct {
 
 // topicBodyOf returns the wire form of t, without the names that the user may not see.
 func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
-	return topicBody{
-		Name:           t.Name,
-		ID:             t.ID,
-		Partitions:     t.Partitions,
-		RetentionMs:    t.RetentionMs,
-		VisibilityMs:   t.VisibilityMs,
-		MaxInFlight:    t.MaxInFlight,
-		MaxAckedAhead:  t.MaxAckedAhead,
-		DeleteAcked:    t.DeleteAcked,
-		Expire:         t.Tracked && t.Expires(),
-		MaxSizeBytes:   t.MaxSizeBytes,
-		Replicas:       t.Replicas,
-		DeliveryPaused: t.DeliveryPaused,
-		CreatedAt:      t.CreatedAt,
-		Owner:          t.Owner,
-		Retry:          x.call.HideTarget(t.Retry),
-		Limits:         t.Limits,
-		linksBody:      x.hideLinks(linksOf(x.s.state(), t.Name)),
-	}
+	b := topicBody{Topic: t.Public(), Expire: t.Tracked && t.Expires()}
+	b.Retry = x.call.HideTarget(t.Retry)
+	b.linksBody = x.hideLinks(linksOf(x.s.state(), t.Name))
+	return b
 }
 
 // getTopic describes a topic. Partition logs that were closed stay closed.

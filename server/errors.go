@@ -2,11 +2,11 @@ package server
 
 import (
 	"encoding/json"
-	"fmt"
 	"math"
 	"net/http"
 	"strconv"
 
+	"narad/internal/phrase"
 	"narad/server/broker"
 )
 
@@ -88,7 +88,12 @@ func rejection(code broker.Code, text string) error {
 
 func badRequest(text string) error { return rejection(broker.CodeInvalidArgument, text) }
 
-func badf(format string, args ...any) error { return badRequest(fmt.Sprintf(format, args...)) }
+// badf formats its text as [phrase.Sprintf] does, so that a client can translate the fields.
+func badf(format string, args ...any) error {
+	e := broker.Phrasef(broker.CodeInvalidArgument, format, args...)
+	e.Outcome = broker.NoEffect
+	return e
+}
 
 func denied(text string) error { return rejection(broker.CodePermissionDenied, text) }
 
@@ -154,7 +159,7 @@ func (x *exchange) fail(err error) {
 		http.Error(x, e.Text, status)
 		return
 	}
-	_ = x.json(status, errorBody(e.Text, e.Fields)) // an error means the client is gone
+	_ = x.json(status, errorBody(e)) // an error means the client is gone
 }
 
 // explain classifies err for the client, and logs it if the client is not told its cause.
@@ -168,12 +173,15 @@ func (x *exchange) explain(err error) broker.Error {
 }
 
 // errorBody encodes {"error":text} plus any extra fields.
-func errorBody(text string, fields map[string]any) []byte {
-	body := appendString([]byte(`{"error":`), text)
-	if len(fields) == 0 {
+func errorBody(e broker.Error) []byte {
+	body := appendString([]byte(`{"error":`), e.Text)
+	if parts := phrase.Split(e.Text, e.Cause); parts != nil {
+		body = append(append(body, `,"parts":`...), encode(parts)...)
+	}
+	if len(e.Fields) == 0 {
 		return append(body, '}')
 	}
-	more := encode(fields)
+	more := encode(e.Fields)
 	more[0] = ',' // replaces the opening brace, to merge the two objects
 	return append(body, more...)
 }

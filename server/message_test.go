@@ -72,7 +72,7 @@ func TestDecodeProblem(t *testing.T) {
 		"{\n\"name\":\"\xe9\"}": "line 2, column 9: the text is not UTF-8; save it as UTF-8",
 		"\ufeff" + `{"x":1}`:    `unknown field "x"`, `{"partitions":99999999999999999999}`: "partitions: unexpected number 99999999999999999999",
 	} {
-		err := decodeStrict([]byte(body), new(createRequest))
+		_, _, err := decodeWithSettings[createRequest]([]byte(body))
 		require.EqualError(t, err, "invalid request body: "+want)
 	}
 }

@@ -363,6 +363,7 @@ paths:
       operationId: changeTopic
       tags: [topics]
       summary: Change a topic's settings or schema
+      description: The change takes effect as a whole, or not at all.
       parameters: [{$ref: "#/components/parameters/force"}]
       requestBody:
         required: true
@@ -985,11 +986,21 @@ components:
     Duration: {type: string, example: 10s, description: "A number and a unit, such as 500ms, 10s or 1h30m."}
     JSON: {nullable: true, description: Any JSON value.}
     Encoding: {type: string, enum: [base64, ""]}
+    ErrorPart:
+      type: object
+      required: [text]
+      properties:
+        text: {type: string}
+        field: {type: string, description: The field or parameter that the text names.}
+        topic: {type: string, description: The text advises turning `field` on in this topic.}
+        ms: {type: integer, format: int64, description: The duration that the text gives.}
+        bytes: {type: integer, format: int64, description: The size that the text gives.}
     Error:
       type: object
       required: [error]
       properties:
         error: {type: string}
+        parts: {type: array, items: {$ref: "#/components/schemas/ErrorPart"}, description: "`error` in parts, if it names fields or quantities, so that a client can write those in its own terms."}
         unconfirmed_nodes: {type: array, items: {type: string}, description: The owners that did not confirm a pause or resume.}
         limit: {type: string, description: The limit that refused the request.}
         line: {type: integer, description: The line at fault in a file of declared topics.}
@@ -1297,32 +1308,32 @@ components:
         waiting_messages: {type: integer, format: int64, description: "Messages that are due and not leased, even if a pause, a limit or their key holds them back."}
         leased_messages: {type: integer, format: int64, description: Messages that workers have now.}
         delayed_messages: {type: integer, format: int64, description: Messages that wait for a delay or a backoff to end.}
-    TopicSettings:
+    TopicSettings: # generated from internal/metastore/settings.go by "make reference"
       type: object
       properties:
-        partitions: {type: integer, description: "3, the default, to 108; a tracked topic may have 1 or 2. It can only grow."}
-        retention_ms: {type: integer, format: int64, description: "0 (forever), or at least an hour; by default 7 days. A message is kept for at least this long, and is removed after about twice this time. A tracked topic keeps an open message until it is finished, unless it has `expire`."}
-        visibility_timeout_ms: {type: integer, format: int64, description: "The length of a lease: at least 1, and by default 30,000. It can be changed later only on a tracked topic."}
-        max_in_flight_per_partition: {type: integer, description: "The limit on leases: 1 to 1,048,576, or 0 for the default of 1024."}
-        max_acked_ahead_per_partition: {type: integer, description: "The limit on messages acked above the first unacked one: 1 to 1,048,576, or 0 for the default of 1024. It has no effect in a tracked topic."}
-        delete_acked: {type: boolean, description: "Removes messages once they are acked, without waiting for the retention."}
-        max_size_bytes: {type: integer, format: int64, description: "The size of one copy of the topic at which produces get 429: at least 1,048,576, or 0 for no limit. A new topic has none, unless the server has a default. Acked messages count until they are removed; see `delete_acked`."}
-        tracked: {type: boolean, description: "Gives messages IDs, headers, delays and delivery counts. Each field below turns it on, and it cannot be turned off."}
-        expire: {type: boolean, description: "Lets the retention remove open messages too, by their age. Delays and backoffs must then be shorter than the retention. An SQS queue has it. A plain topic always behaves so, and `false` is 400 there."}
-        backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The delays after a message's first, second and later failures; the last one repeats. At most 16, each from 0 to a year."}
-        max_deliveries: {type: integer, description: "After this many failures, 1 to 1000, a message moves to `dead_letter_topic`. Set both or neither."}
-        dead_letter_topic: {type: string, description: "PATCH removes it with `\"\"`, and 0 for `max_deliveries`."}
-        dedup_window_ms: {type: integer, format: int64, description: "How long after a delivered message its `id` suppresses duplicates: 1 to 86,400,000, or 0 for the default of 600,000. A change applies to messages accepted after it."}
-        dedup_records: {type: integer, description: "How many earlier records of a partition are checked for duplicates: 1 to 1,000,000, or 0 for the default of 100,000. A change applies likewise."}
-        durable_leases: {type: boolean, description: "Stores leases as durably as acks, so that they and their handles outlast a crash too. It limits `max_in_flight_per_partition` to 131,072, and cannot be turned off."}
-        ordered: {type: boolean, description: "Delivers the messages of each key one at a time, in the order of their acceptance. A produce then needs a `key`, can have no `partition` or `delay`, and gets 503 while its partition is unavailable. It implies `durable_leases`. Changing it, or the `partitions` of an ordered topic, is 409."}
-        concurrency: {type: integer, description: "The most live leases of the whole topic, from 1 to 131,072; 0 for no limit. Any partition can use all of it. Any limit makes the topic tracked, and either concurrency turns on `durable_leases`, in a PATCH too. A topic that is created with a limit has one partition by default."}
-        rate: {type: string, description: "How fast leases are granted in the whole topic, such as `10/s`, `60/m` or `1000/h`, from 1/m to 10000/s; `none` for no limit. With the default burst, `10/s` allows at most ten in any second. Any partition can use all of it."}
-        burst_ms: {type: integer, format: int64, description: "How much idle time a rate may save up: 100 to 60,000, or 0 for the default of 100."}
-        fair: {type: boolean, description: "Lets the keys of each partition take turns. It makes the topic tracked, and is 400 for an ordered one. It counts as a limit. The next three imply it, and `false` is 400 while one of them is set."}
-        key_concurrency: {type: integer, description: "The most live leases of each key in each partition: 1 to 131,072, or 0 for no limit. Messages without a key have no such limit."}
-        key_rate: {type: string, description: "Like `rate`, for each key in each partition."}
-        weights: {type: object, additionalProperties: {type: integer}, description: "The leases in a turn of up to 64 keys: 1 to 1,000. Other keys have 1. PATCH replaces all of them, and `{}` removes them."}
+        partitions: {type: integer, description: "The number of partitions: 1 to 108; by default 3. A new plain topic needs at least 3. It can only grow."}
+        retention_ms: {type: integer, format: int64, description: "How long finished messages are kept: 0 (forever) or at least 3600000; by default 604800000. A message is removed after at most about twice this time. A tracked topic keeps an open message until it is finished, unless it has `expire`."}
+        visibility_timeout_ms: {type: integer, format: int64, description: "How long a message is leased to a consumer: at least 1; by default 30000. It can be changed later only on a tracked topic."}
+        max_in_flight_per_partition: {type: integer, description: "The most leases per partition: 1 to 1048576, or 0 for the default; by default 1024."}
+        max_acked_ahead_per_partition: {type: integer, description: "In a plain topic, the most acks beyond an unacked message, per partition: 1 to 1048576, or 0 for the default; by default 1024."}
+        delete_acked: {type: boolean, description: "Free the disk space of acked messages without waiting for the retention."}
+        max_size_bytes: {type: integer, format: int64, description: "The size of one copy of the topic at which produces are refused: at least 1048576, or 0 for no limit. They then get 429. A new topic has no limit, unless the server has a default. Acked messages count until they are removed; see `delete_acked`."}
+        tracked: {type: boolean, description: "Make a plain topic a job queue, for good. Its messages then have IDs, headers, delays and delivery counts. Each field below turns it on, except for `burst_ms`."}
+        expire: {type: boolean, description: "Let the retention remove open messages too. Delays and backoffs must then be shorter than the retention. An SQS queue has it. A plain topic always behaves so, and `false` is 400 there."}
+        backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The delays after each failure, of which the last one repeats: at most 16 delays of 0 to 31536000000."}
+        max_deliveries: {type: integer, description: "The failures after which a message moves to the dead-letter topic: 1 to 1000, or 0 for none. Set both this and `dead_letter_topic`, or neither."}
+        dead_letter_topic: {type: string, description: "The topic for messages that have failed too often. PATCH removes it with `\"\"`, and 0 for `max_deliveries`."}
+        dedup_window_ms: {type: integer, format: int64, description: "How long a message's ID suppresses duplicates: 1 to 86400000, or 0 for the default; by default 600000. A change applies to messages accepted after it."}
+        dedup_records: {type: integer, description: "The recent messages per partition that are checked for duplicates: 1 to 1000000, or 0 for the default; by default 100000. A change applies to messages accepted after it."}
+        durable_leases: {type: boolean, description: "Keep leases through crashes too, for good. They are stored as durably as acks, and their handles last too. SQS queues need it. It limits `max_in_flight_per_partition` to 131,072."}
+        ordered: {type: boolean, description: "Deliver the messages of each key one at a time, in order; cannot be changed. The order is that of their acceptance. A produce then needs a `key`, can have no `partition` or `delay`, and gets 503 while its partition is unavailable. It implies `durable_leases`. Changing it, or the `partitions` of an ordered topic, is 409."}
+        concurrency: {type: integer, description: "The most messages that are leased at once, by all consumers together: 1 to 131072, or 0 for no limit. Any partition can use all of it. Any limit makes the topic tracked, and either concurrency turns on `durable_leases`, in a PATCH too. A topic that is created with a limit has one partition by default."}
+        rate: {type: string, description: "How fast messages are leased, by all consumers together: 1/m to 10000/s with a whole count, such as 10/s, 60/m or 1000/h, or `none`. With the default burst, `10/s` allows at most ten in any second. Any partition can use all of it."}
+        burst_ms: {type: integer, format: int64, description: "The idle time that a rate may save up: 100 to 60000, or 0 for the default; by default 100."}
+        fair: {type: boolean, description: "Let the keys of each partition take turns; implied by limits and weights for keys. It counts as a limit. It is 400 for an ordered topic, and so is `false` while a setting implies it."}
+        key_concurrency: {type: integer, description: "The most messages of each key that are leased at once: 1 to 131072, or 0 for no limit. It holds in each partition. Messages without a key have no such limit."}
+        key_rate: {type: string, description: "How fast the messages of each key are leased: 1/m to 10000/s with a whole count, such as 10/s, 60/m or 1000/h, or `none`. It holds in each partition."}
+        weights: {type: object, additionalProperties: {type: integer}, description: "The leases in a turn of some keys: 1 to 1000 for each of at most 64 keys. Other keys have 1. PATCH replaces all of them, and `{}` removes them."}
     NewTopic:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}

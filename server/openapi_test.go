@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster/remote"
+	"narad/internal/metastore"
 )
 
 // servedOpenAPI returns a server with metrics, and the description that it serves.
@@ -45,7 +46,8 @@ func TestOpenAPIRoutes(t *testing.T) {
 func TestOpenAPITypes(t *testing.T) {
 	_, doc := servedOpenAPI(t)
 	for name, value := range map[string]any{
-		"NewTopic": createRequest{}, "TopicChange": patchRequest{}, "TopicDescription": describedBody{},
+		"NewTopic":    withSettings(createRequest{}).Interface(),
+		"TopicChange": withSettings(patchRequest{}).Interface(), "TopicDescription": describedBody{},
 		"Attach": attachRequest{}, "Child": childBody{}, "User": userBody{}, "Health": readyBody{},
 		"Member": memberBody{}, "JoiningMember": joiningBody{}, "Move": moveBody{},
 		"RemoteChange": remote.Edit{}, "Remotes": remoteList{}, "RemoteCheck": remote.Verdict{},
@@ -95,10 +97,35 @@ func jsonFields(typ reflect.Type) map[string]reflect.Type {
 		switch name, _, _ := strings.Cut(f.Tag.Get("json"), ","); {
 		case f.Anonymous && f.Type.Kind() == reflect.Pointer:
 			maps.Copy(fields, jsonFields(f.Type.Elem()))
+		case f.Anonymous && f.Type == reflect.TypeFor[metastore.Topic]():
+			maps.Copy(fields, publicFields())
 		case f.Anonymous:
 			maps.Copy(fields, jsonFields(f.Type))
 		case f.IsExported() && name != "-":
 			fields[name] = f.Type
+		}
+	}
+	return fields
+}
+
+// publicFields is jsonFields for the part of a record that [metastore.Topic.Public] keeps.
+func publicFields() map[string]reflect.Type {
+	var full metastore.Topic
+	for _, f := range reflect.VisibleFields(reflect.TypeOf(full)) {
+		switch v := reflect.ValueOf(&full).Elem().FieldByIndex(f.Index); {
+		case v.Kind() == reflect.String:
+			v.SetString("x")
+		case v.Kind() == reflect.Bool:
+			v.SetBool(true)
+		case v.CanInt():
+			v.SetInt(1)
+		}
+	}
+	public, fields := reflect.ValueOf(full.Public()), jsonFields(reflect.TypeOf(full))
+	for _, f := range reflect.VisibleFields(public.Type()) {
+		if f.Type.Kind() != reflect.Struct && public.FieldByIndex(f.Index).IsZero() {
+			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+			delete(fields, name)
 		}
 	}
 	return fields

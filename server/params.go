@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/phrase"
 	"narad/server/declare/terms"
 )
 
@@ -119,12 +120,12 @@ func (q params) single(name string) (value string, given bool, err error) {
 			continue
 		}
 		if given {
-			return "", false, badf("%s must not be repeated", name)
+			return "", false, badf("%v must not be repeated", phrase.Field(name))
 		}
 		value, given = q[i].value, true
 	}
 	if given && value == "" {
-		return "", false, badf("%s must not be empty", name)
+		return "", false, badf("%v must not be empty", phrase.Field(name))
 	}
 	return value, given, nil
 }
@@ -146,7 +147,7 @@ func (q params) nonNegative(name string) (_ int32, given bool, err error) {
 	}
 	n, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return 0, false, badf("%s must be a non-negative integer", name)
+		return 0, false, badf("%v must be a non-negative integer", phrase.Field(name))
 	}
 	return int32(n), true, nil
 }
@@ -159,7 +160,7 @@ func (q params) flag(name string) (bool, error) {
 	case "true", "1":
 		return true, nil
 	}
-	return false, badf("%s must be true or false", name)
+	return false, badf("%v must be true or false", phrase.Field(name))
 }
 
 // boolean is a strict flag: the parameter may appear only once and must not be empty. If it is not
@@ -179,7 +180,7 @@ func (q params) duration(name string) (time.Duration, error) {
 	}
 	d, err := terms.ParseDuration(text)
 	if err != nil || d < 0 {
-		return 0, badf("%s must be a non-negative duration such as 10s", name)
+		return 0, badf("%v must be a non-negative duration such as 10s", phrase.Field(name))
 	}
 	return d, nil
 }
@@ -191,7 +192,7 @@ func (q params) visibility() (time.Duration, error) {
 	}
 	d, err := q.duration("visibility")
 	if err != nil || d < time.Millisecond || d > engine.MaxVisibility {
-		return 0, badf("visibility must be one duration between 1ms and 12h")
+		return 0, badf("{visibility} must be one duration between 1ms and 12h")
 	}
 	return d, nil
 }
@@ -204,7 +205,7 @@ func (q params) count(name string, limit int) (int, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 || n > limit {
-		return 0, badf("%s must be an integer between 1 and %d", name, limit)
+		return 0, badf("%v must be an integer between 1 and %d", phrase.Field(name), limit)
 	}
 	return n, nil
 }

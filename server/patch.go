@@ -5,14 +5,14 @@ import (
 	"net/http"
 
 	"narad/engine"
+	"narad/internal/metastore"
 	"narad/server/broker"
 )
 
-// patchRequest is the body of PATCH /v1/topics/{topic}. Absent and null fields are nil.
+// patchRequest is the body of PATCH /v1/topics/{topic}, apart from the settings.
 type patchRequest struct {
 	Schema     json.RawMessage `json:"schema"`
 	SchemaBase *int64          `json:"schema_base_version"`
-	settingsRequest
 }
 
 var errNullSchema = badRequest("a schema cannot be removed")
@@ -23,11 +23,11 @@ func (s *Server) patchTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	var req patchRequest
-	if err := decodeStrict(body, &req); err != nil {
+	req, settings, err := decodeWithSettings[patchRequest](body)
+	if err != nil {
 		return err
 	}
-	change, err := req.change(s.broker.TopicDefaults())
+	change, err := req.change(settings, s.broker.TopicDefaults())
 	if err != nil {
 		return err
 	}
@@ -42,12 +42,14 @@ func (s *Server) patchTopic(x *exchange) error {
 }
 
 // change validates all fields, and returns what they ask for.
-func (q *patchRequest) change(d broker.TopicDefaults) (c broker.TopicChange, err error) {
+func (q *patchRequest) change(
+	settings metastore.Values, d broker.TopicDefaults,
+) (c broker.TopicChange, err error) {
 	if string(q.Schema) == "null" {
 		return c, errNullSchema
 	}
 	// The engine rejects a count below the topic's own, and names that.
-	p, err := q.patch(d)
+	p, err := patchOf(settings, d)
 	if err != nil {
 		return c, err
 	}

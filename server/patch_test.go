@@ -1,7 +1,13 @@
 package server
 
 import (
+	"encoding/json"
+	"fmt"
+	"math"
 	"testing"
+
+	"narad/internal/metastore"
+	"narad/internal/phrase"
 
 	"github.com/stretchr/testify/require"
 )
@@ -39,4 +45,38 @@ func TestRejectedEditChangesNothing(t *testing.T) {
 	require.Equal(t, 200, n.do("PATCH", "/v1/topics/jobs", []byte(edit), asClient).status)
 	require.Equal(t, before+1, n.engine.Metastore().Version())
 	require.Len(t, n.engine.Metastore().Schemas("jobs"), 2)
+}
+
+// An error has the value that the client sent, however far out of range, and the field in its parts.
+func TestErrorNamesSettingAndValue(t *testing.T) {
+	n := newNode(t, settings{})
+	require.Equal(t, 201, n.post("/v1/topics", `{"name":"jobs","tracked":true}`).status)
+	for _, s := range metastore.Settings {
+		if s.Max == 0 {
+			continue
+		}
+		for _, value := range []int64{-500, math.MinInt64, 1<<32 + 5, math.MaxInt64} {
+			if value > 0 && value <= s.Max {
+				continue
+			}
+			field := fmt.Sprintf("%q:%d", s.Name, value)
+			if s.Unit == metastore.UnitDelays {
+				field = fmt.Sprintf("%q:[%d]", s.Name, value)
+			}
+			for _, r := range []reply{
+				n.post("/v1/topics", `{"name":"new",`+field+`}`),
+				n.do("PATCH", "/v1/topics/jobs", []byte(`{`+field+`}`), asClient),
+			} {
+				var body struct {
+					Error string
+					Parts phrase.Phrase
+				}
+				require.Equal(t, 400, r.status, field)
+				require.NoError(t, json.Unmarshal([]byte(r.body), &body))
+				require.Contains(t, body.Error, fmt.Sprintf(" %d, ", value))
+				require.Contains(t, body.Parts, phrase.Field(s.Name)[0])
+				require.Equal(t, body.Error, body.Parts.String())
+			}
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -84,7 +85,9 @@ func (o *ordered[T]) UnmarshalYAML(node *yaml.Node) error {
 
 func readAPIFile(t *testing.T) *apiFile {
 	f := new(apiFile)
-	require.NoError(t, yaml.Unmarshal(openAPI, f))
+	text, err := os.ReadFile("openapi.yaml") // newer than the embedded one, if it has been regenerated
+	require.NoError(t, err)
+	require.NoError(t, yaml.Unmarshal(text, f))
 	return f
 }
 

@@ -57,7 +57,8 @@ func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
 
 // remoteChildBody returns the stub for a remote child. The link's epoch serves as its ID.
 func (x *exchange) remoteChildBody(t metastore.ParentLink) topicBody {
-	b := topicBody{Name: t.Child, ID: base.Incarnation(t.Epoch), CreatedAt: t.Remote.CreatedAt}
+	var b topicBody
+	b.Name, b.ID, b.CreatedAt = t.Child, base.Incarnation(t.Epoch), t.Remote.CreatedAt
 	b.linksBody = x.hideLinks(childLinks(t.Parent, &t.Link))
 	b.Remote = x.remoteLinkBodyOf(&t.Link)
 	return b

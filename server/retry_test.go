@@ -40,11 +40,11 @@ func TestRetrySettings(t *testing.T) {
 		{`"max_deliveries":4294967297,"dead_letter_topic":"dead"`, 400, "1 to 1000"},
 		{`"max_deliveries":1,"dead_letter_topic":"a b"`, 400, "dead_letter_topic: "},
 		{`"max_deliveries":1,"dead_letter_topic":"absent"`, 409, "create it first"},
-		{`"backoff_ms":[-1]`, 400, "backoff_ms must be"},
-		{`"backoff_ms":[288230376151711745]`, 400, "backoff_ms must be"}, // wraps to 1 ms
+		{`"backoff_ms":[-1]`, 400, "backoff_ms has a delay of -1,"},
+		{`"backoff_ms":[288230376151711745]`, 400, "backoff_ms has a delay of 288"}, // wraps to 1 ms
 		{`"backoff_ms":1000`, 400, "body: backoff_ms: unexpected number"},
-		{`"dedup_window_ms":86400001`, 400, "dedup_window_ms must be"},
-		{`"dedup_records":-1`, 400, "dedup_records must be"},
+		{`"dedup_window_ms":86400001`, 400, "dedup_window_ms is 86400001,"},
+		{`"dedup_records":-1`, 400, "dedup_records is -1,"},
 		{`"tracked":false,"dedup_records":1`, 400, "leave it out"},
 		{`"tracked":true,"schema":{"type":7}`, 400, "schema"},
 		{`"tracked":false,"delete_acked":true,"schema":{"type":7}`, 400, "schema"},

@@ -164,8 +164,9 @@ func requireForm(t *testing.T, name, method string, r reply) {
 		require.Equal(t, int64(len(r.body)), r.length, name)
 		require.Equal(t, 1, strings.Count(r.body, "\n"), name)
 		if r.status >= 400 {
-			var e map[string]string
+			var e map[string]any
 			require.NoError(t, json.Unmarshal([]byte(r.body), &e), name)
+			delete(e, "parts")
 			require.Len(t, e, 1, name)
 			require.NotEmpty(t, e["error"], name)
 		}

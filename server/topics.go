@@ -23,7 +23,7 @@ const (
 	maxPageSize     = 1000
 )
 
-// createRequest is the body of POST /v1/topics. Absent and null fields are nil.
+// createRequest is the body of POST /v1/topics, apart from the settings.
 type createRequest struct {
 	Name          string          `json:"name"`
 	Replicas      *int64          `json:"replicas"`
@@ -31,7 +31,6 @@ type createRequest struct {
 	Schema        json.RawMessage `json:"schema"`
 	Parent        *string         `json:"parent"`
 	FanoutDelayMs int64           `json:"fanout_delay_ms"`
-	settingsRequest
 }
 
 // createTopic creates a topic and, if the request names a parent, attaches it as a child.
@@ -40,8 +39,8 @@ func (s *Server) createTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	var req createRequest
-	if err := decodeStrict(body, &req); err != nil {
+	req, settings, err := decodeWithSettings[createRequest](body)
+	if err != nil {
 		return err
 	}
 	if err := metastore.ValidateName(req.Name); err != nil {
@@ -51,7 +50,7 @@ func (s *Server) createTopic(x *exchange) error {
 	if err := x.call.Require(auth.Create, req.Name, ""); err != nil {
 		return err
 	}
-	spec, err := req.spec(s.broker.TopicDefaults())
+	spec, err := req.spec(settings, s.broker.TopicDefaults())
 	if err != nil {
 		return err
 	}
@@ -66,7 +65,7 @@ func (s *Server) createTopic(x *exchange) error {
 		Spec:              spec,
 		Parent:            orZero(req.Parent),
 		DelayMs:           req.FanoutDelayMs,
-		InheritPartitions: req.Partitions == nil,
+		InheritPartitions: settings["partitions"] == nil,
 	})
 	if err != nil {
 		return err
@@ -83,16 +82,16 @@ func (q *createRequest) checkParent() error {
 	delay := q.FanoutDelayMs
 	switch {
 	case delay < 0 || delay > maxDelayMs:
-		return badf("fanout_delay_ms is %d, must be between 0 and %d", delay, int64(maxDelayMs))
+		return badDelay("fanout_delay_ms", delay)
 	case !q.hasParent() && delay != 0:
-		return badf("fanout_delay_ms requires parent")
+		return badf("{fanout_delay_ms} requires {parent}")
 	case !q.hasParent():
 		return nil
 	case *q.Parent == q.Name:
 		return errOwnChild
 	}
 	if err := metastore.ValidateName(*q.Parent); err != nil {
-		return badf("parent: %s", err)
+		return badf("{parent}: %s", err)
 	}
 	return nil
 }
@@ -126,7 +125,7 @@ func decodeProblem(body []byte, err error) string {
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.As(err, new(*json.SyntaxError)):
 		return textfile.CheckJSON(body).Error()
 	case errors.As(err, &kind) && kind.Field != "":
-		field := strings.TrimPrefix(kind.Field, "settingsRequest.") // the name of an embedded struct
+		field := strings.TrimPrefix(kind.Field, embeddedRequest+".")
 		return fmt.Sprintf("%s: unexpected %s", field, kind.Value)
 	case errors.As(err, &kind):
 		return fmt.Sprintf("expected a JSON object, got %s", kind.Value)
@@ -135,18 +134,20 @@ func decodeProblem(body []byte, err error) string {
 }
 
 // spec returns the validated settings of the new topic.
-func (q *createRequest) spec(d broker.TopicDefaults) (spec engine.TopicSpec, err error) {
-	p, err := q.patch(d)
+func (q *createRequest) spec(
+	settings metastore.Values, d broker.TopicDefaults,
+) (spec engine.TopicSpec, err error) {
+	p, err := patchOf(settings, d)
 	if err != nil {
 		return spec, err
 	}
 	spec = d.Spec(q.Name).NewWith(p)
-	if q.Partitions != nil && *q.Partitions < minPartitions && !spec.IsTracked() {
-		return spec, badPartitions(*q.Partitions, d)
+	if n := p.Partitions; n != nil && *n < broker.MinPlainPartitions && !spec.IsTracked() {
+		return spec, badPartitions(int64(*n), d)
 	}
 	if q.Replicas != nil {
 		if n := *q.Replicas; n != 1 && n != metastore.ReplicationFactor {
-			return spec, badf("replicas is %d, must be 1 or %d", n, metastore.ReplicationFactor)
+			return spec, badf("{replicas} is %d, must be 1 or %d", n, metastore.ReplicationFactor)
 		}
 		spec.Replicas = int(*q.Replicas)
 	}
@@ -155,13 +156,13 @@ func (q *createRequest) spec(d broker.TopicDefaults) (spec engine.TopicSpec, err
 		return spec, err
 	}
 	if p.NeedsTracking() && !valueOr(p.Tracked, true) {
-		return spec, badf("tracked is false, but every retry setting needs it; leave it out")
+		return spec, badf("{tracked} is false, but every retry setting needs it; leave it out")
 	}
 	if !spec.IsTracked() && !valueOr(p.Expire, true) {
-		return spec, badf("a plain topic always expires its messages; also set tracked")
+		return spec, badf("a plain topic always expires its messages; with {expire}, also set {tracked}")
 	}
 	if spec.Ordered && !valueOr(p.DurableLeases, true) {
-		return spec, badf("durable_leases is false, but ordered needs it; leave it out")
+		return spec, badf("{durable_leases} is false, but {ordered} needs it; leave it out")
 	}
 	return spec, spec.Validate()
 }

@@ -104,7 +104,7 @@ func applyError(name string, err error) error {
 		return err
 	case !e.NotDone():
 		return fmt.Errorf("%w; some topics may have been applied, so run the command again", err)
-	case strings.HasPrefix(e.Text, "line "):
+	case fieldsOf(err).Line > 0:
 		if name == "-" {
 			name = textfile.Stdin
 		}

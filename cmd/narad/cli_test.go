@@ -165,7 +165,7 @@ func TestUsage(t *testing.T) {
 		{"topic nonsense", "unknown"},
 		{"topic add", "needs the name of one topic"},
 		{"topic add a b", "needs the name of one topic"},
-		{"topic add a --partitions=x", "invalid argument"},
+		{"topic add a --partitions=x", "--partitions must be a whole number: 1 to 108"},
 		{"topic add a --visibility=1us", "1ms"},
 		{"topic add a --visibility=0s", "1ms"},
 		{"topic add a --retention=1h0.5ms", "whole milliseconds"},

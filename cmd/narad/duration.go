@@ -12,7 +12,7 @@ const day = 24 * time.Hour
 
 func millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-func millisText(ms int64) string { return terms.Duration(millis(ms)) }
+func millisText(ms int64) string { return terms.Millis(ms) }
 
 // durationVar is [pflag.FlagSet.DurationVar] with days.
 func durationVar(f *pflag.FlagSet, p *time.Duration, name string, value time.Duration, usage string) {

@@ -12,11 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/client"
 	"narad/cluster"
 	"narad/cluster/health"
 	"narad/cluster/metaraft"
-	"narad/internal/metastore"
+	"narad/server/broker"
 )
 
 func (a *app) recoverCommand() *cobra.Command {
@@ -95,8 +94,7 @@ func (a *app) recoverGroups(ctx context.Context, force bool) error {
 	}
 	var result struct{ Groups, Waiting []int }
 	err = c.Call(ctx, http.MethodPost, "/v1/cluster/recover", nil, nil, &result)
-	unavailable := errors.Is(err, client.ErrUnavailable)
-	if unavailable && strings.Contains(err.Error(), metastore.ErrNoLeader.Error()) {
+	if hasCode(err, broker.CodeNoLeader) {
 		return fmt.Errorf("%w. %s", err, health.RegainLeader)
 	}
 	if err != nil {

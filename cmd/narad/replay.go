@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -156,8 +155,8 @@ func (r *replayer) read(
 			return offset, nil
 		case errors.Is(err, client.ErrEmpty):
 			return offset, nil
-		case afterDeleted(err) > offset:
-			offset = afterDeleted(err)
+		case fieldsOf(err).Next > offset:
+			offset = fieldsOf(err).Next
 			continue
 		case errors.Is(err, client.ErrOffsetGone):
 			if offset, err = r.skipUnreadable(ctx, p.Index, offset); err != nil {
@@ -174,17 +173,6 @@ func (r *replayer) read(
 		offset = m.Offset + 1
 	}
 	return offset, nil
-}
-
-// afterDeleted returns where to continue if err says that a message was acked and deleted, or 0.
-func afterDeleted(err error) int64 {
-	var body struct {
-		Next int64 `json:"next_offset"`
-	}
-	if e, ok := errors.AsType[*client.Error](err); ok {
-		_ = json.Unmarshal(e.Body, &body) // any other body says nothing
-	}
-	return body.Next
 }
 
 // skipUnreadable returns where to continue after an unreadable offset: the oldest record if

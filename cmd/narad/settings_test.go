@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -18,44 +19,40 @@ import (
 
 // settingSample is a value of a topic's setting that differs from the default.
 type settingSample struct {
-	json  string // as HTTP has it
-	flag  string // key=value, for both the CLI and a topic file
-	yaml  string // the value in a topic file, if it differs
-	with  string // the name of a setting that must be set along with it
-	fixed bool   // it can only be set at creation
+	json string // as HTTP has it
+	text string // for both the CLI and a topic file
+	yaml string // the value in a topic file, if it differs
 }
 
-// settingSamples has a sample for each setting in [metastore.Topic], by its name in JSON.
-var settingSamples = map[string]settingSample{
-	"partitions":                    {json: "5", flag: "partitions=5"},
-	"retention_ms":                  {json: "7200000", flag: "retention=2h"},
-	"visibility_timeout_ms":         {json: "1500", flag: "visibility=1500ms", with: "tracked"},
-	"max_in_flight_per_partition":   {json: "7", flag: "max-in-flight=7"},
-	"max_acked_ahead_per_partition": {json: "8", flag: "max-acked-ahead=8"},
-	"delete_acked":                  {json: "true", flag: "delete-acked=true"},
-	"max_size_bytes":                {json: "21474836480", flag: "max-size=20GiB"},
-
-	"concurrency":     {json: "6", flag: "concurrency=6"},
-	"rate":            {json: `"60/m"`, flag: "rate=60/m"},
-	"burst_ms":        {json: "2000", flag: "burst=2s"},
-	"fair":            {json: "true", flag: "fair=true"},
-	"key_concurrency": {json: "2", flag: "key-concurrency=2"},
-	"key_rate":        {json: `"5/s"`, flag: "key-rate=5/s"},
-	"weights":         {json: `{"critical":20}`, flag: "weights=critical=20", yaml: "{critical: 20}"},
-
-	"tracked":           {json: "true", flag: "tracked=true"},
-	"expire":            {json: "true", flag: "expire=true"},
-	"backoff_ms":        {json: "[2000]", flag: "backoff=2s", yaml: "[2s]"},
-	"max_deliveries":    {json: "4", flag: "max-deliveries=4", with: "dead_letter_topic"},
-	"dead_letter_topic": {json: `"dead"`, flag: "dead-letter=dead", with: "max_deliveries"},
-	"dedup_window_ms":   {json: "60000", flag: "dedup-window=1m"},
-	"dedup_records":     {json: "9", flag: "dedup-records=9"},
-	"durable_leases":    {json: "true", flag: "durable-leases=true"},
-	"ordered":           {json: "true", flag: "ordered=true", fixed: true},
+// unitSamples has a sample for each unit.
+var unitSamples = map[metastore.Unit]settingSample{
+	metastore.UnitCount:   {json: "5", text: "5"},
+	metastore.UnitMillis:  {json: "7200000", text: "2h"},
+	metastore.UnitBytes:   {json: "21474836480", text: "20GiB"},
+	metastore.UnitBool:    {json: "true", text: "true"},
+	metastore.UnitTopic:   {json: `"dead"`, text: "dead"},
+	metastore.UnitRate:    {json: `"60/m"`, text: "60/m"},
+	metastore.UnitDelays:  {json: "[2000]", text: "2s", yaml: "[2s]"},
+	metastore.UnitWeights: {json: `{"critical":20}`, text: "critical=20", yaml: "{critical: 20}"},
 }
 
-// unsampledFields says why the other fields of [metastore.Topic] have no sample.
-var unsampledFields = map[string]string{
+func sampleOf(name string) settingSample {
+	s := metastore.SettingNamed(name)
+	if s.Unit == metastore.UnitMillis && s.Check(2*time.Hour) != nil {
+		return settingSample{json: "2000", text: "2s"}
+	}
+	return unitSamples[s.Unit]
+}
+
+// companions names the setting that must be set along with another.
+var companions = map[string]string{
+	"visibility_timeout_ms": "tracked",
+	"max_deliveries":        "dead_letter_topic",
+	"dead_letter_topic":     "max_deliveries",
+}
+
+// otherFields says why the other fields of [metastore.Topic] are not in [metastore.Settings].
+var otherFields = map[string]string{
 	"name":            "identifies the topic",
 	"id":              "identifies the topic",
 	"created_at":      "is set by the server",
@@ -67,7 +64,7 @@ var unsampledFields = map[string]string{
 	"delivery_paused": "has commands of its own",
 	"properties":      "belongs to the SQS front",
 	"tags":            "belongs to the SQS front",
-	"replicas":        "needs a cluster, whose tests set it",
+	"replicas":        "decides the placement, as a parent does",
 }
 
 // settingWays are the ways in which users set settings. Each creates a topic with the named
@@ -76,7 +73,7 @@ var settingWays = map[string]func(t *testing.T, server, topic string, exists boo
 	"client": func(t *testing.T, server, topic string, exists bool, names []string) {
 		fields := map[string]json.RawMessage{}
 		for _, name := range names {
-			fields[name] = json.RawMessage(settingSamples[name].json)
+			fields[name] = json.RawMessage(sampleOf(name).json)
 		}
 		var err error
 		if c := clientFor(t, server); exists {
@@ -94,7 +91,7 @@ var settingWays = map[string]func(t *testing.T, server, topic string, exists boo
 			args[2] = "edit"
 		}
 		for _, name := range names {
-			args = append(args, "--"+settingSamples[name].flag)
+			args = append(args, "--"+metastore.SettingNamed(name).Flag+"="+sampleOf(name).text)
 		}
 		r := narad("", args...)
 		require.Zero(t, r.status, r.stderr)
@@ -102,32 +99,35 @@ var settingWays = map[string]func(t *testing.T, server, topic string, exists boo
 	"file": func(t *testing.T, server, topic string, _ bool, names []string) {
 		text := fmt.Sprintf("topics:\n  %s:\n", topic)
 		for _, name := range names {
-			key, value, _ := strings.Cut(settingSamples[name].flag, "=")
-			text += fmt.Sprintf("    %s: %s\n", key, cmp.Or(settingSamples[name].yaml, value))
+			key, sample := metastore.SettingNamed(name).Flag, sampleOf(name)
+			text += fmt.Sprintf("    %s: %s\n", key, cmp.Or(sample.yaml, sample.text))
 		}
 		r := narad(text, server, "apply", "-f", "-")
 		require.Zero(t, r.status, r.stderr)
 	},
 }
 
-// Every layer copies a topic's settings by hand, so one that forgets a setting still compiles.
+// The stored record and the client have their own fields, so one that lacks a setting still
+// compiles.
 func TestSettingsRoundTrip(t *testing.T) {
-	var fields []string
+	var fields, sampled []string
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[metastore.Topic]()) {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); !f.Anonymous {
 			fields = append(fields, strings.Replace(name, "expiry", "expire", 1)) // as HTTP has it
 		}
 	}
-	sampled := slices.Sorted(maps.Keys(settingSamples))
-	require.ElementsMatch(t, fields, slices.AppendSeq(slices.Clone(sampled), maps.Keys(unsampledFields)),
-		"each field of metastore.Topic (list A) needs a sample, or a reason to have none")
+	for _, s := range metastore.Settings {
+		sampled = append(sampled, s.Name)
+	}
+	require.ElementsMatch(t, fields, slices.AppendSeq(slices.Clone(sampled), maps.Keys(otherFields)),
+		"each field of metastore.Topic (list A) must be in metastore.Settings or in otherFields")
 
 	server := served(t)
 	require.Zero(t, narad("", server, "topic", "add", "dead").status)
 	for way, set := range settingWays {
 		for _, name := range sampled {
-			sample := settingSamples[name]
-			names := slices.DeleteFunc([]string{name, sample.with}, func(s string) bool { return s == "" })
+			sample := sampleOf(name)
+			names := slices.DeleteFunc([]string{name, companions[name]}, func(s string) bool { return s == "" })
 			// An edit of any other setting copies the whole record.
 			other := []string{"max_in_flight_per_partition"}
 			if name == other[0] {
@@ -141,7 +141,7 @@ func TestSettingsRoundTrip(t *testing.T) {
 				set(t, server, topic, true, other)
 				require.JSONEq(t, sample.json, settingOf(t, server, topic, name), "after an edit of %s", other)
 			})
-			if sample.fixed {
+			if metastore.SettingNamed(name).Fixed {
 				continue
 			}
 			t.Run(way+"/edit/"+name, func(t *testing.T) {
@@ -151,6 +151,18 @@ func TestSettingsRoundTrip(t *testing.T) {
 				set(t, server, topic, true, names)
 				require.JSONEq(t, sample.json, settingOf(t, server, topic, name))
 			})
+		}
+	}
+}
+
+// The help and the reference show the table's defaults, but the server takes its own from its
+// configuration.
+func TestSettingsHaveTheirDefaults(t *testing.T) {
+	server := served(t)
+	require.Zero(t, narad("", server, "topic", "add", "jobs").status)
+	for _, s := range metastore.Settings {
+		if value := settingOf(t, server, "jobs", s.Name); s.Default != 0 && value != "null" {
+			require.Equal(t, fmt.Sprint(s.Default), value, s.Name)
 		}
 	}
 }

@@ -16,8 +16,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
-	"narad/server/config"
-	"narad/server/declare/flagtext"
 	"narad/server/declare/terms"
 )
 
@@ -30,60 +28,13 @@ func (a *app) topicCommand() *cobra.Command {
 	return cmd
 }
 
-// topicFlags are the flags for a topic's settings.
-type topicFlags struct {
-	flags                      *pflag.FlagSet
-	retention, visibility      time.Duration
-	partitions                 int
-	maxInFlight, maxAckedAhead int
-	deleteAcked                bool
-	schema                     string
-	retry                      retryFlags
-	limits                     limitFlags
-}
-
-func (t *topicFlags) add(f *pflag.FlagSet) {
-	t.flags = f
-	f.IntVar(&t.partitions, "partitions", 0, "number of partitions")
-	durationVar(f, &t.retention, "retention", 0,
-		"how long finished messages are kept, such as 12h or 7d; at least 1h; or forever")
-	flagtext.ZeroIs(f, "retention", terms.Forever)
-	durationVar(f, &t.visibility, "visibility", 0, "how long a message is leased to a consumer")
-	f.IntVar(&t.maxInFlight, "max-in-flight", 0,
-		"maximum leased messages per partition; 0 for the server's default")
-	f.IntVar(&t.maxAckedAhead, "max-acked-ahead", 0,
-		"in a plain topic, maximum acks beyond an unacked message, per partition")
-	f.BoolVar(&t.deleteAcked, "delete-acked", false,
-		"free the disk space of acked messages without waiting for the retention; =false turns it off")
-	f.String("max-size", "", "refuse produces while the topic stores this `size`, such as 20GiB; or none")
-	f.StringVar(&t.schema, "schema", "",
-		"JSON Schema for payloads: inline JSON, @FILE, or - for standard input")
-	t.retry.add(f)
-	t.limits.add(f)
-}
-
-// retentionMs returns nil without --retention, because 0 means forever.
-func (t *topicFlags) retentionMs() (*int64, error) {
-	if t.retention%time.Millisecond != 0 {
-		return nil, usagef("--retention is %s, but must be whole milliseconds", t.retention)
-	}
-	return given(t.flags, "retention", t.retention.Milliseconds()), nil
-}
-
-func (t *topicFlags) checkVisibility() error {
-	valid := t.visibility >= time.Millisecond && t.visibility%time.Millisecond == 0
-	if t.flags.Changed("visibility") && !valid {
-		return usagef("--visibility is %s, but must be whole milliseconds, at least 1ms", t.visibility)
-	}
-	return nil
-}
+const schemaUsage = "JSON Schema for payloads: inline JSON, @FILE, or - for standard input"
 
 func (a *app) topicAddCommand() *cobra.Command {
-	var t topicFlags
-	var parent string
+	var parent, schema string
 	var delay time.Duration
 	var replicas int
-	var ordered, plain bool
+	var plain bool
 	cmd := &cobra.Command{
 		Use:   "add TOPIC",
 		Short: "Create a topic",
@@ -95,18 +46,21 @@ or fairness has one partition by default.
 The topic is a job queue: a failing job holds up no other, and no job expires. --plain makes a log
 with leases instead, which is a little faster. It has no retry settings, IDs, headers or delays; a
 partition stalls at --max-acked-ahead; and the retention removes unacked messages too. A topic that
-is not plain is called tracked. "narad topic edit --tracked" converts a plain one.`,
+is not plain is called tracked. "narad topic edit --tracked" converts a plain one.
+
+A missing --dead-letter topic is created.`,
 		RunE: func(cmd *cobra.Command, names []string) error {
-			spec, err := a.topicSpec(names[0], &t)
+			f := cmd.Flags()
+			spec, err := a.topicSpec(f, schema)
 			if err != nil {
 				return err
 			}
+			spec.Name = names[0]
 			spec.Replicas = replicas
-			spec.Ordered = ordered
 			spec.Parent = parent
 			spec.FanoutDelayMs = delay.Milliseconds()
-			plain = plain || t.flags.Changed("tracked") && !spec.Tracked
-			if spec.Tracked, err = isTracked(spec, plain, t.flags.Changed("expire")); err != nil {
+			plain = plain || f.Changed("tracked") && !spec.Tracked
+			if spec.Tracked, err = isTracked(spec, plain, f.Changed("expire")); err != nil {
 				return err
 			}
 
@@ -122,7 +76,7 @@ is not plain is called tracked. "narad topic edit --tracked" converts a plain on
 			create := func() (client.Topic, error) {
 				return c.CreateTopic(cmd.Context(), spec)
 			}
-			target := deadLetterSpec(t.retry.deadLetter, replicas, spec.Retry)
+			target := deadLetterSpec(spec.DeadLetterTopic, replicas, spec.Retry)
 			made, err := a.withDeadLetterTopic(cmd.Context(), c, target, create)
 			if err != nil {
 				return err
@@ -135,20 +89,13 @@ is not plain is called tracked. "narad topic edit --tracked" converts a plain on
 			return nil
 		},
 	}
-	t.add(cmd.Flags())
-	d := config.Defaults().Topic
-	showDefault(t.flags, "partitions", d.DefaultPartitions)
-	showDefault(t.flags, "retention", retentionText(d.DefaultRetentionMs))
-	showDefault(t.flags, "visibility", millisText(d.DefaultVisibilityMs))
-	showDefault(t.flags, "max-in-flight", d.DefaultMaxInFlight)
-	showDefault(t.flags, "max-acked-ahead", d.DefaultMaxAckedAhead)
+	addSettingFlags(cmd.Flags(), true)
+	cmd.Flags().StringVar(&schema, "schema", "", schemaUsage)
 	cmd.Flags().StringVar(&parent, "parent", "", "topic whose messages are copied into this one")
 	durationVar(cmd.Flags(), &delay, "delay", 0, "delay before each message is copied from --parent")
 	cmd.Flags().IntVar(&replicas, "replicas", 0,
 		"copies of each message: 1, or 3 in a cluster; cannot be changed")
 	showDefault(cmd.Flags(), "replicas", 1)
-	cmd.Flags().BoolVar(&ordered, "ordered", false,
-		"deliver the messages of each key one at a time, in order; cannot be changed")
 	cmd.Flags().BoolVar(&plain, "plain", false, "make a plain topic; implied by --max-acked-ahead")
 	cmd.Flags().Lookup("tracked").Usage = "the opposite of --plain, and the default"
 	return cmd
@@ -165,42 +112,23 @@ func isTracked(spec client.TopicSpec, plain, namesExpire bool) (bool, error) {
 	return needsTracking || !plain && spec.MaxAckedAhead == 0, nil
 }
 
-// topicSpec validates the flags of "topic add" and converts them.
-func (a *app) topicSpec(name string, t *topicFlags) (spec client.TopicSpec, err error) {
-	if err := t.checkVisibility(); err != nil {
+// topicSpec validates the settings of "topic add" and converts them.
+func (a *app) topicSpec(f *pflag.FlagSet, schema string) (spec client.TopicSpec, err error) {
+	if err := readSettingFlags(f, &spec); err != nil {
 		return spec, err
 	}
-	spec = client.TopicSpec{
-		Name:          name,
-		Partitions:    t.partitions,
-		VisibilityMs:  t.visibility.Milliseconds(),
-		MaxInFlight:   t.maxInFlight,
-		MaxAckedAhead: t.maxAckedAhead,
-		DeleteAcked:   t.deleteAcked,
+	if f.Changed("fair") && !spec.Fair && limitsIn(client.Topic{Limits: spec.Limits}).NeedsFair() {
+		return spec, usagef("--fair is false, but --key-concurrency, --key-rate and --weights need it")
 	}
-	if spec.MaxSizeBytes, err = parseGiven(t.flags, "max-size", terms.ParseSize); err != nil {
-		return spec, err
-	}
-	if spec.Retry, err = t.retry.settings(t.flags); err != nil {
-		return spec, err
-	}
-	if spec.Limits, err = t.limits.settings(t.flags); err != nil {
-		return spec, err
-	}
-	hasLimit := spec.MaxDeliveries != 0
-	hasTarget := spec.DeadLetterTopic != ""
-	if hasLimit != hasTarget {
+	if (spec.MaxDeliveries == 0) != (spec.DeadLetterTopic == "") {
 		return spec, usagef("set both --max-deliveries (1 to 1000) and --dead-letter, or neither")
 	}
-	if spec.RetentionMs, err = t.retentionMs(); err != nil {
-		return spec, err
-	}
-	spec.Schema, err = a.document(t.schema)
+	spec.Schema, err = a.document(schema)
 	return spec, err
 }
 
 func (a *app) topicEditCommand() *cobra.Command {
-	var t topicFlags
+	var schema string
 	var base int
 	var force bool
 	cmd := &cobra.Command{
@@ -208,15 +136,17 @@ func (a *app) topicEditCommand() *cobra.Command {
 		Short: "Change a topic's settings",
 		Long: `Change a topic's settings. If any of them is rejected, none is changed.
 
-Settings without a flag are unchanged. The partition count can only grow. A new schema must accept
-everything that the old one accepts. The visibility timeout of a plain topic cannot be changed.
-A shorter retention or --expire needs --force if it would delete open messages.
+Settings without a flag are unchanged, and "=false" turns one off, as in --fair=false. The partition
+count can only grow. A new schema must accept everything that the old one accepts. The visibility
+timeout of a plain topic cannot be changed. A shorter retention or --expire needs --force if it
+would delete open messages. A missing --dead-letter topic is created, and none also removes
+--max-deliveries.
 
 A retry setting, a concurrency, a rate or fairness makes a plain topic tracked, and either
 concurrency turns on --durable-leases. Neither can be undone.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			patch, err := a.topicPatch(&t, base)
+			patch, err := a.topicPatch(cmd.Flags(), schema, base)
 			if err != nil {
 				return err
 			}
@@ -230,10 +160,11 @@ concurrency turns on --durable-leases. Neither can be undone.`,
 			}
 			var now client.Topic
 			hasLimits := !reflect.ValueOf(patch.LimitsPatch).IsZero()
-			if t.retry.deadLetter != "" || hasLimits {
+			deadLetter := orZero(patch.DeadLetterTopic)
+			if deadLetter != "" || hasLimits {
 				now, _ = c.Topic(cmd.Context(), names[0]) // the edit reports any problem
 			}
-			target := deadLetterSpec(t.retry.deadLetter, now.Replicas, now.Retry)
+			target := deadLetterSpec(deadLetter, now.Replicas, now.Retry)
 			changed, err := a.withDeadLetterTopic(cmd.Context(), c, target, edit)
 			if err != nil {
 				return err
@@ -248,7 +179,8 @@ concurrency turns on --durable-leases. Neither can be undone.`,
 			return a.print("changed topic %s\n", changed.Name)
 		},
 	}
-	t.add(cmd.Flags())
+	addSettingFlags(cmd.Flags(), false)
+	cmd.Flags().StringVar(&schema, "schema", "", schemaUsage)
 	cmd.Flags().IntVar(&base, "schema-base-version", 0,
 		"change the schema only if this is its latest version")
 	cmd.Flags().BoolVar(&force, "force", false, forceRetentionUsage)
@@ -258,34 +190,21 @@ concurrency turns on --durable-leases. Neither can be undone.`,
 const forceRetentionUsage = "change the retention or expiry even if that deletes open messages"
 
 // topicPatch validates the flags of "topic edit" and converts those that the user has set.
-func (a *app) topicPatch(t *topicFlags, baseVersion int) (patch client.TopicPatch, err error) {
-	if err := t.checkVisibility(); err != nil {
+func (a *app) topicPatch(f *pflag.FlagSet, schema string, base int) (patch client.TopicPatch, err error) {
+	if err := readSettingFlags(f, &patch); err != nil {
 		return patch, err
 	}
-	patch = client.TopicPatch{
-		Partitions:        given(t.flags, "partitions", t.partitions),
-		MaxInFlight:       given(t.flags, "max-in-flight", t.maxInFlight),
-		MaxAckedAhead:     given(t.flags, "max-acked-ahead", t.maxAckedAhead),
-		DeleteAcked:       given(t.flags, "delete-acked", t.deleteAcked),
-		SchemaBaseVersion: given(t.flags, "schema-base-version", baseVersion),
-		VisibilityMs:      given(t.flags, "visibility", t.visibility.Milliseconds()),
+	if f.Changed("tracked") && !patch.Tracked {
+		return patch, usagef("--tracked cannot be turned off: leave it out")
 	}
-	if patch.MaxSizeBytes, err = parseGiven(t.flags, "max-size", terms.ParseSize); err != nil {
-		return patch, err
+	if f.Changed("dead-letter") && *patch.DeadLetterTopic == "" && patch.MaxDeliveries == nil {
+		patch.MaxDeliveries = new(0)
 	}
-	if err := t.retry.addTo(&patch, t.flags); err != nil {
-		return patch, err
-	}
-	if patch.LimitsPatch, err = t.limits.patch(t.flags); err != nil {
-		return patch, err
-	}
-	if patch.RetentionMs, err = t.retentionMs(); err != nil {
-		return patch, err
-	}
-	if patch.Schema, err = a.document(t.schema); err != nil {
+	if patch.Schema, err = a.document(schema); err != nil {
 		return patch, err
 	}
 
+	patch.SchemaBaseVersion = given(f, "schema-base-version", base)
 	if patch.SchemaBaseVersion != nil && patch.Schema == nil {
 		return patch, usagef("--schema-base-version needs --schema")
 	}

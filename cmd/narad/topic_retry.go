@@ -6,98 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
-
-	"github.com/spf13/pflag"
 
 	"narad/client"
 	"narad/server/broker"
-	"narad/server/declare/flagtext"
-	"narad/server/declare/terms"
 )
-
-// retryFlags are the flags for a topic's retry settings.
-type retryFlags struct {
-	tracked, expire, durableLeases bool
-	backoff, deadLetter            string
-	maxDeliveries, dedupRecords    int
-	dedupWindow                    time.Duration
-}
-
-func (r *retryFlags) add(f *pflag.FlagSet) {
-	f.BoolVar(&r.tracked, "tracked", false,
-		"make a plain topic a job queue, for good; implied by any retry flag")
-	f.BoolVar(&r.expire, "expire", false,
-		"let the retention remove messages that are not done too; =false turns it off")
-	f.StringVar(&r.backoff, "backoff", "",
-		`delays after each failure, such as 1s,10s,1m; the last one repeats; or none`)
-	f.IntVar(&r.maxDeliveries, "max-deliveries", 0,
-		"failures after which a message goes to --dead-letter, 1 to 1000")
-	f.StringVar(&r.deadLetter, "dead-letter", "",
-		`topic for messages that reach --max-deliveries, created if missing; none removes both`)
-	flagtext.ZeroIs(f, "max-deliveries", terms.None)
-	flagtext.EmptyIs(f, "backoff", terms.None)
-	flagtext.EmptyIs(f, "dead-letter", terms.None)
-	durationVar(f, &r.dedupWindow, "dedup-window", 0,
-		"how long a message ID suppresses duplicates, at most 24h; 0 for the default, 10m")
-	f.IntVar(&r.dedupRecords, "dedup-records", 0,
-		"recent messages per partition that are checked for duplicates; 0 for the default, 100000")
-	f.BoolVar(&r.durableLeases, "durable-leases", false,
-		"keep leases through crashes too, for good; SQS queues need it")
-}
-
-// settings returns the retry settings that the user gave.
-func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
-	s = client.Retry{
-		Tracked:         r.tracked,
-		Expire:          r.expire,
-		MaxDeliveries:   r.maxDeliveries,
-		DeadLetterTopic: r.deadLetter,
-		DedupRecords:    r.dedupRecords,
-		DurableLeases:   r.durableLeases,
-	}
-	if f.Changed("durable-leases") && !r.durableLeases {
-		return s, usagef("--durable-leases cannot be turned off: leave it out")
-	}
-
-	if f.Changed("backoff") {
-		s.BackoffMs = []int64{} // in a patch, this removes the backoff
-	}
-	for text := range strings.FieldsFuncSeq(r.backoff, func(c rune) bool { return c == ',' }) {
-		d, err := terms.ParseDuration(strings.TrimSpace(text))
-		if err != nil || d < 0 || d%time.Millisecond != 0 {
-			return s, usagef(
-				"--backoff has %q, but must list whole milliseconds with units, such as 1s,10s,1m", text)
-		}
-		s.BackoffMs = append(s.BackoffMs, d.Milliseconds())
-	}
-
-	s.DedupWindowMs = r.dedupWindow.Milliseconds()
-	if r.dedupWindow%time.Millisecond != 0 {
-		return s, usagef("--dedup-window is %s, but must be whole milliseconds", r.dedupWindow)
-	}
-	return s, nil
-}
-
-// addTo adds the retry settings that the user gave to a patch.
-func (r *retryFlags) addTo(p *client.TopicPatch, f *pflag.FlagSet) error {
-	if f.Changed("tracked") && !r.tracked {
-		return usagef("--tracked cannot be turned off: leave it out")
-	}
-	s, err := r.settings(f)
-	p.Tracked = s.Tracked
-	p.DurableLeases = s.DurableLeases
-	p.Expire = given(f, "expire", s.Expire)
-	p.BackoffMs = s.BackoffMs
-	p.MaxDeliveries = given(f, "max-deliveries", s.MaxDeliveries)
-	p.DeadLetterTopic = given(f, "dead-letter", s.DeadLetterTopic)
-	p.DedupWindowMs = given(f, "dedup-window", s.DedupWindowMs)
-	p.DedupRecords = given(f, "dedup-records", s.DedupRecords)
-	if p.DeadLetterTopic != nil && s.DeadLetterTopic == "" {
-		p.MaxDeliveries = &s.MaxDeliveries // removing the topic also removes the limit
-	}
-	return err
-}
 
 // deadLetterSpec returns the settings of a new dead-letter topic, given those of its source. Its
 // messages need as many copies, and a redrive keeps their order only if the topic does.

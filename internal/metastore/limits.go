@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"narad/internal/phrase"
 )
 
 // Limits holds the settings that decide when a due message may be leased. All fields are zero for a
@@ -57,31 +59,19 @@ func (l Limits) Burst() time.Duration {
 // Validate returns an error wrapping ErrInvalid if a topic with those retry settings cannot have
 // these limits.
 func (l Limits) Validate(r Retry) error {
-	invalid := func(format string, a ...any) error {
-		return fmt.Errorf("%w limits: %s", ErrInvalid, fmt.Sprintf(format, a...))
-	}
 	switch {
-	case l.Concurrency < 0 || l.Concurrency > MaxConcurrency:
-		return invalid("concurrency must be 1 to %d, such as 10", MaxConcurrency)
-	case !l.Rate.isValid():
-		return invalid("rate %v", errRate)
-	case l.BurstMs != 0 && (l.BurstMs < MinBurst.Milliseconds() || l.BurstMs > MaxBurst.Milliseconds()):
-		return invalid("burst_ms must be %d to %d, such as 1000",
-			MinBurst.Milliseconds(), MaxBurst.Milliseconds())
-	case l.KeyConcurrency < 0 || l.KeyConcurrency > MaxConcurrency:
-		return invalid("key_concurrency must be 1 to %d, such as 2", MaxConcurrency)
-	case !l.KeyRate.isValid():
-		return invalid("key_rate %v", errRate)
-	case !l.Weights.isValid():
-		return invalid("weights %v", ErrWeights)
+	case l == Limits{}:
+		return nil
 	case l.Fair && r.Ordered:
-		return invalid("an ordered topic cannot be fair, or have limits or weights for its keys, which " +
-			"already run one message at a time")
+		return invalidSettings(phrase.Errorf("an {ordered} topic cannot be fair, or have limits or " +
+			"weights for its keys, which already run one message at a time"))
 	case (l.NeedsFair() && !l.Fair) || (l.Fair && !r.Tracked):
-		return invalid("the settings for keys need a fair and tracked topic")
+		return fmt.Errorf("%w settings: those for keys need a fair and tracked topic", ErrInvalid)
 	}
-	return nil
+	return invalidSettings(limitsForm.Get(&l).Check())
 }
+
+var limitsForm = FormOf[Limits]()
 
 // Weights gives some keys longer turns. It is a JSON object with sorted keys, or empty, so that
 // [Topic] stays comparable.
@@ -91,15 +81,10 @@ type Weights string
 var ErrWeights = fmt.Errorf("must give 1 to %d to each of at most %d keys, such as critical=20; "+
 	"a key has 1 to %d bytes of UTF-8", MaxWeight, MaxWeights, MaxWeightKey)
 
-// NewWeights packs weights by key.
+// NewWeights packs weights by key. Check them first, because JSON replaces invalid UTF-8.
 func NewWeights(byKey map[string]int) Weights {
 	if len(byKey) == 0 {
 		return ""
-	}
-	for key := range byKey { // order-free: any will do
-		if !utf8.ValidString(key) { // JSON would replace it with another key
-			return `{"":0}`
-		}
 	}
 	text, _ := json.Marshal(byKey) // it cannot fail for this type
 	return Weights(text)
@@ -113,10 +98,10 @@ func (w Weights) Map() (byKey map[string]int) {
 	return byKey
 }
 
-func (w Weights) isValid() bool {
-	byKey := w.Map()
+func validWeights(byKey map[string]int) bool {
 	for key, weight := range byKey { // order-free: any will do
-		if key == "" || len(key) > MaxWeightKey || weight < 1 || weight > MaxWeight {
+		validKey := key != "" && len(key) <= MaxWeightKey && utf8.ValidString(key)
+		if !validKey || weight < 1 || weight > MaxWeight {
 			return false
 		}
 	}
@@ -143,8 +128,10 @@ type Rate struct {
 
 const maxPerSecond = 10_000
 
-var errRate = fmt.Errorf(
-	"must be 1/m to %d/s with a whole count, such as 10/s, 60/m or 1000/h, or none", maxPerSecond)
+var (
+	rateRange = fmt.Sprintf("1/m to %d/s with a whole count, such as 10/s, 60/m or 1000/h", maxPerSecond)
+	errRate   = fmt.Errorf("must be %s, or none", rateRange)
+)
 
 var rateUnits = map[time.Duration]string{time.Second: "s", time.Minute: "m", time.Hour: "h"}
 

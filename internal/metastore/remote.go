@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"narad/internal/phrase"
 )
 
 const (
@@ -161,20 +163,21 @@ func (l *RemoteLimits) check() error {
 	for _, f := range []struct {
 		name          string
 		value, lo, hi int64
+		unit          func(int64) phrase.Phrase
 	}{
-		{"max_in_flight", l.MaxInFlight, 1, 256},
-		{"request_timeout_ms", l.RequestTimeoutMs, 5000, 120_000},
-		{"idle_conn_timeout_ms", l.IdleConnTimeoutMs, 1000, 300_000},
-		{"conn_max_age_ms", l.ConnMaxAgeMs, 10_000, 3_600_000},
-		{"check_interval_ms", l.CheckIntervalMs, 10_000, 3_600_000},
+		{"max_in_flight", l.MaxInFlight, 1, 256, phrase.Count},
+		{"request_timeout_ms", l.RequestTimeoutMs, 5000, 120_000, phrase.Millis},
+		{"idle_conn_timeout_ms", l.IdleConnTimeoutMs, 1000, 300_000, phrase.Millis},
+		{"conn_max_age_ms", l.ConnMaxAgeMs, 10_000, 3_600_000, phrase.Millis},
+		{"check_interval_ms", l.CheckIntervalMs, 10_000, 3_600_000, phrase.Millis},
 	} {
 		if f.value < f.lo || f.value > f.hi {
-			return fmt.Errorf("%w remote: %s is %d, must be %d to %d",
-				ErrInvalid, f.name, f.value, f.lo, f.hi)
+			return fmt.Errorf("%w remote: %w", ErrInvalid, phrase.Errorf("%v is %v, must be %v to %v",
+				phrase.Field(f.name), f.unit(f.value), f.unit(f.lo), f.unit(f.hi)))
 		}
 	}
 	if l.Compression != "none" && l.Compression != "zstd" {
-		return fmt.Errorf("%w remote: compression must be none or zstd", ErrInvalid)
+		return fmt.Errorf("%w remote: %w", ErrInvalid, phrase.Errorf("{compression} must be none or zstd"))
 	}
 	return nil
 }

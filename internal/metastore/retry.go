@@ -6,7 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
+
+	"narad/internal/phrase"
 )
 
 // Retry holds the settings of a tracked topic. All fields are zero for a plain topic, and are then
@@ -75,39 +76,22 @@ func (r Retry) WithDefaults() Retry {
 // Validate returns an error wrapping ErrInvalid if the named topic cannot have these settings in
 // any state.
 func (r Retry) Validate(topic string) error {
-	invalid := func(format string, a ...any) error {
-		return fmt.Errorf("%w retry settings: %s", ErrInvalid, fmt.Sprintf(format, a...))
-	}
-	delays := r.Backoff.DelaysMs()
 	switch {
 	case r == Retry{}:
 		return nil
-	case !r.Tracked:
-		return invalid("they need a tracked topic")
-	case r.Ordered && !r.DurableLeases:
-		return invalid("an ordered topic needs durable leases")
-	case len(delays) > MaxBackoffDelays:
-		return invalid("backoff_ms has %d delays, must have at most %d", len(delays), MaxBackoffDelays)
-	case slices.ContainsFunc(delays, func(ms int64) bool { return ms < 0 || ms > MaxDelayMs }):
-		return invalid("each delay in backoff_ms must be 0 to %d (a year)", int64(MaxDelayMs))
-	case r.DedupWindowMs < 1 || r.DedupWindowMs > MaxDedupWindowMs:
-		return invalid("dedup_window_ms must be 1 to %d (a day)", MaxDedupWindowMs)
-	case r.DedupRecords < 1 || r.DedupRecords > MaxDedupRecords:
-		return invalid("dedup_records must be 1 to %d", MaxDedupRecords)
-	case r.MaxDeliveries < 0 || r.MaxDeliveries > MaxMaxDeliveries:
-		return invalid("max_deliveries must be 1 to %d", MaxMaxDeliveries)
+	case r != r.WithDefaults():
+		return fmt.Errorf("%w settings: they lack what they imply", ErrInvalid)
 	case (r.MaxDeliveries == 0) != (r.DeadLetterTopic == ""):
-		return invalid("set both max_deliveries (1 to %d) and dead_letter_topic, or neither", MaxMaxDeliveries)
-	case r.DeadLetterTopic == "":
-		return nil
-	case r.DeadLetterTopic == topic:
-		return invalid("a topic cannot be its own dead_letter_topic; name another one")
+		return invalidSettings(phrase.Errorf(
+			"set both {max_deliveries} (1 to %d) and {dead_letter_topic}, or neither", MaxMaxDeliveries))
+	case r.DeadLetterTopic != "" && r.DeadLetterTopic == topic:
+		return invalidSettings(phrase.Errorf(
+			"a topic cannot be its own {dead_letter_topic}; name another one"))
 	}
-	if err := ValidateName(r.DeadLetterTopic); err != nil {
-		return fmt.Errorf("dead_letter_topic: %w", err)
-	}
-	return nil
+	return invalidSettings(retryForm.Get(&r).Check())
 }
+
+var retryForm = FormOf[Retry]()
 
 // Downstream returns the topics that get messages from a topic: its local children and its
 // dead-letter topic. These links never form a cycle.

@@ -3,11 +3,17 @@ package metastore
 import (
 	"errors"
 	"fmt"
+
+	"narad/internal/phrase"
 )
 
-// LowestMaxSize is the lowest [Topic.MaxSizeBytes] that a server accepts. A lower one is more
-// likely a mistake in its unit. The engine takes any, because simulated topics are small.
-const LowestMaxSize = 1 << 20
+// Public returns the record without what is not a setting that clients may read. Its JSON is then
+// the HTTP API's form of the topic, except that it lacks expire.
+func (t *Topic) Public() Topic {
+	public := *t
+	public.Expiry, public.Marks, public.Annotations = "", Marks{}, Annotations{}
+	return public
+}
 
 // check returns an error that wraps ErrInvalid if the topic is not valid.
 func (t *Topic) check() error {
@@ -86,11 +92,11 @@ var ErrOrderConflict = errors.New("the change would reorder messages")
 func (t *Topic) CheckOrder(ordered *bool, partitions *int) error {
 	switch {
 	case ordered != nil && *ordered != t.Ordered:
-		return fmt.Errorf("%w: ordered is fixed when a topic is created; create a new topic instead",
-			ErrOrderConflict)
+		return fmt.Errorf("%w: %w", ErrOrderConflict, phrase.Errorf(
+			"{ordered} is fixed when a topic is created; create a new topic instead"))
 	case t.Ordered && partitions != nil && *partitions > int(t.Partitions):
-		return fmt.Errorf("%w: an ordered topic cannot get more partitions, because its keys would "+
-			"move; create a new topic instead", ErrOrderConflict)
+		return fmt.Errorf("%w: %w", ErrOrderConflict, phrase.Errorf("{partitions} cannot grow in an "+
+			"ordered topic, because its keys would move; create a new topic instead"))
 	}
 	return nil
 }

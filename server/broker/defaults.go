@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/metastore"
 )
 
 // TopicDefaults holds the settings of a new topic for which the client gives none. Zero fields take
@@ -41,6 +42,13 @@ func (d TopicDefaults) Spec(name string) engine.TopicSpec {
 	spec.RetentionMs = max(d.RetentionMs, 0) // here, 0 means forever
 	return spec
 }
+
+// MinPlainPartitions is the fewest partitions that a client may ask for in a new plain topic. The
+// engine allows fewer.
+const MinPlainPartitions = 3
+
+// PatchForm lets a front turn the settings of a request into a patch.
+var PatchForm = metastore.FormOf[engine.TopicPatch]()
 
 // TopicDefaults returns [Options.Topics], with its zero fields set.
 func (b *Broker) TopicDefaults() TopicDefaults { return b.opts.Topics }

@@ -12,6 +12,7 @@ import (
 	"narad/engine/private"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/server/broker/auth"
 )
 
@@ -30,6 +31,12 @@ type Error struct {
 // Errorf returns an error with a code and a formatted text.
 func Errorf(code Code, format string, args ...any) *Error {
 	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
+}
+
+// Phrasef is like [Errorf], for a text that names fields as for [phrase.Sprintf].
+func Phrasef(code Code, format string, args ...any) *Error {
+	err := phrase.Errorf(format, args...)
+	return &Error{Code: code, Text: err.Error(), Cause: err}
 }
 
 func (e *Error) Error() string { return e.Text }
@@ -262,7 +269,6 @@ func outOfFilesText(err error) string {
 	return text + "; the change may still be applied"
 }
 
-// Older clients match these texts to tell a node from a proxy, so they must not change.
 var (
 	errOwnerSilent = Errorf(CodeOwnerSilent, "the partition owner did not answer; retry")
 	errOwnerDead   = Errorf(CodeOwnerDown, "partition owner is down; retry later")
@@ -295,7 +301,7 @@ func RemoteError(err error) error {
 		e.Code = CodeTooManyRequests
 		e.RetryAfter = quota.After
 	case errors.As(err, &unshipped):
-		e.Code, e.Cause = CodeConflict, ErrLoss
+		e.Code, e.Cause = CodeConflict, errors.Join(ErrLoss, err)
 		e.Fields = map[string]any{
 			"lag_messages": unshipped.Lag, "lag_complete": unshipped.Complete,
 			"dispatch_backlog": unshipped.Backlog,

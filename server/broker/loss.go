@@ -20,8 +20,8 @@ import (
 var ErrLoss = errors.New("the request would drop open messages")
 
 func lossError(format string, args ...any) *Error {
-	e := Errorf(CodeConflict, format, args...)
-	e.Cause = ErrLoss
+	e := Phrasef(CodeConflict, format, args...)
+	e.Cause = errors.Join(ErrLoss, e.Cause)
 	return e
 }
 
@@ -56,7 +56,7 @@ func (c *Call) refuseToAbandon(behind []fanout.Child, done string) error {
 		}
 		problems = append(problems, subject+" "+describeLag(&child))
 	}
-	e := lossError("nothing was %s: %s; then retry, or use force to abandon them",
+	e := lossError("nothing was %s: %s; then retry, or use {force} to abandon them",
 		done, strings.Join(problems, ", "))
 	e.Fields = map[string]any{"lag_messages": lag, "lag_complete": complete}
 	return e
@@ -195,5 +195,5 @@ func (c *Call) requireNoLoss(name string, patch engine.TopicPatch) error {
 	if err != nil || loss == (Loss{}) {
 		return err
 	}
-	return lossError("nothing was changed: the retention would delete %v; use force to accept that", loss)
+	return lossError("nothing was changed: the retention would delete %v; use {force} to accept that", loss)
 }

@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/server/broker/auth"
 )
 
@@ -442,8 +443,8 @@ func (b *Broker) topicForProduce(name string, mustBeTracked bool) (metastore.Top
 func (b *Broker) assignID(t *metastore.Topic, m *engine.Message) error {
 	switch {
 	case !t.Tracked && needsTracked(*m):
-		return fmt.Errorf("%w: a message ID, header or delay needs it; set tracked on topic %s",
-			engine.ErrNotTracked, t.Name)
+		return fmt.Errorf("%w: %w", engine.ErrNotTracked,
+			phrase.Errorf("a message ID, header or delay needs it; %v", phrase.TurnOn("tracked", t.Name)))
 	case t.Tracked && m.ID == "":
 		m.ID = b.queue.NewMessageID()
 		m.NoDedup = true // no client can repeat this ID

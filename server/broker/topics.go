@@ -10,6 +10,7 @@ import (
 	"narad/cluster/fanout"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/server/broker/auth"
 )
 
@@ -195,8 +196,8 @@ func (c *Call) requireDeadLetterRights(source, target string) error {
 		}
 		t, found := s.Topic(target)
 		if found && !t.Tracked && !c.mayIn(s, auth.Manage, target) {
-			return Errorf(CodePermissionDenied, "the dead-letter topic %q is not tracked, and user %q may "+
-				"not change it; ask its owner or an admin to set tracked on topic %[1]s", target, c.User())
+			return Phrasef(CodePermissionDenied, "the dead-letter topic %q is not tracked, and user %q may "+
+				"not change it; ask its owner or an admin to %v", target, c.User(), phrase.TurnOn("tracked", target))
 		}
 		return nil
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"narad/engine"
 	"narad/internal/metastore"
@@ -40,8 +41,8 @@ type Difference struct {
 func (d Difference) LoosensLimit() bool {
 	switch d.Name {
 	case keyConcurrency, keyKeyConcurrency:
-		from, _ := terms.ParseConcurrency(d.From)
-		to, _ := terms.ParseConcurrency(d.To)
+		from, _ := strconv.Atoi(d.From) // none gives 0
+		to, _ := strconv.Atoi(d.To)
 		return from != 0 && (to == 0 || to > from)
 	case keyRate, keyKeyRate:
 		from, _ := terms.ParseRate(d.From)
@@ -194,6 +195,11 @@ func lookUp(c *broker.Call, name string) (*existing, bool) {
 	topic, found := s.Topic(name)
 	t := &existing{Topic: topic, parent: s.Parent(name)}
 	t.Retry = c.HideTarget(t.Retry)
+	t.values = metastore.TopicForm.Get(&t.Topic)
+	t.values["expire"] = t.Expires()
+	if !t.Tracked {
+		t.values["expire"] = "always" // a plain topic matches neither true nor false
+	}
 	if link, attached := s.Link(t.parent, name); attached {
 		t.delayMs = link.DelayMs
 		if !c.MaySee(t.parent) {
@@ -264,10 +270,8 @@ func (d *declaration) explain(c *broker.Call, err error) error {
 		e = d.missingLink(keyParent)
 	case cause.Code == broker.CodeSchemaRejected:
 		e = d.errorAt(d.find(keySchema).line, "%s", cause.Text)
-	case errors.Is(err, metastore.ErrReplication) && d.find(keyReplicas).line > 0:
-		e = d.errorAt(d.find(keyReplicas).line, "%s", cause.Text)
 	default:
-		e = d.blame(cause.Text)
+		e = d.blame(cause.Text, err)
 	}
 	e.Code, e.Cause = cause.Code, err
 	return e

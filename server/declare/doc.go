@@ -21,10 +21,4 @@
 //	A5  Unless it is forced, a file sets no retention or expire that would delete an open message.
 //	A6  A plain topic becomes tracked only if the file says so, or gives it a setting or a link that
 //	    needs it.
-//
-// # Adding a setting
-//
-// A setting is one row of a table in settings.go, under the name of its flag in "narad topic add".
-// The row says how to read its value, how to find that in a topic, and how to set it: with
-// [changeable] in a patch, or with [fixed] only at creation.
 package declare

@@ -12,6 +12,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/internal/textfile"
 	"narad/server/broker"
 	"narad/server/declare/terms"
@@ -23,9 +24,6 @@ const (
 	MaxFileBytes = 256 << 10
 	maxTopics    = 1000
 )
-
-// minPartitions is the HTTP API's minimum for a plain topic. The engine allows fewer.
-const minPartitions = 3
 
 // Defaults holds the settings that a new topic or queue has unless the file names them.
 type Defaults struct {
@@ -119,7 +117,7 @@ func parseDeclaration(kind string, entry pair, defaults Defaults) (*declaration,
 	if err := metastore.ValidateName(d.name); err != nil {
 		return nil, errorAt(d.line, "%v", err)
 	}
-	rows := topicRows
+	keys := topicRows
 	d.base = defaults.Topics.Spec(d.name)
 	if kind == "queue" {
 		fifo := sqsqueue.IsFIFOName(d.name)
@@ -127,13 +125,13 @@ func parseDeclaration(kind string, entry pair, defaults Defaults) (*declaration,
 			return nil, d.errorAt(d.line,
 				"a name must be 1 to 80 letters, digits, hyphens or underscores, and may end in .fifo")
 		}
-		rows = queueRows
+		keys = queueRows
 		d.base = sqsqueue.Spec(d.name)
 		d.base.Replicas = defaults.QueueReplicas
 		d.base.MaxSizeBytes = defaults.Topics.MaxSizeBytes
 		d.settings = []setting{implied(keyDurable, d.line)}
 		if fifo {
-			rows = fifoRows
+			keys = fifoRows
 			d.settings = append(d.settings, implied(keyOrdered, d.line))
 		}
 	}
@@ -143,14 +141,14 @@ func parseDeclaration(kind string, entry pair, defaults Defaults) (*declaration,
 		return nil, err
 	}
 	for _, p := range pairs {
-		read, known := rows[p.key]
+		read, known := keys[p.key]
 		if !known {
 			return nil, d.errorAt(p.line, "unknown setting %.200q; a %s has %s",
-				p.key, kind, strings.Join(slices.Sorted(maps.Keys(rows)), ", "))
+				p.key, kind, strings.Join(slices.Sorted(maps.Keys(keys)), ", "))
 		}
 		s, err := read(p.value)
 		if err != nil {
-			return nil, d.errorAt(p.line, "%s %v", p.key, err)
+			return nil, d.errorAt(p.line, "%v", err)
 		}
 		s.key, s.line = p.key, p.line
 		d.settings = append(d.settings, s)
@@ -191,20 +189,20 @@ func implied(key string, line int) setting {
 func (d *declaration) validate(maxPartitions int) error {
 	r := requestFor(d.settings)
 	switch n := r.Partitions; {
-	case n != nil && (*n > maxPartitions || *n < minPartitions && !d.needsTracking()):
+	case n != nil && (*n > maxPartitions || *n < broker.MinPlainPartitions && !d.needsTracking()):
 		return d.errorAt(d.find(keyPartitions).line,
-			"partitions must be 1 to %d, and at least %d in a plain topic", maxPartitions, minPartitions)
+			"partitions must be 1 to %d, and at least %d in a plain topic", maxPartitions, broker.MinPlainPartitions)
 	case d.asksForPlain() && d.needsTracking():
 		return d.errorAt(d.find(keyTracked).line,
 			"a plain topic cannot be ordered, or have expire, retry settings or limits")
 	case r.delayMs > metastore.MaxDelayMs:
-		return d.errorAt(d.find(keyDelay).line, "delay must be at most %s", millisText(metastore.MaxDelayMs))
+		return d.errorAt(d.find(keyDelay).line, "delay must be at most %s", terms.Millis(metastore.MaxDelayMs))
 	case r.delayMs > 0 && r.parent == "":
 		return d.errorAt(d.find(keyDelay).line, "delay needs a parent")
 	}
 	spec := d.spec(r)
 	if err := cmp.Or(spec.CheckImplied(r.TopicPatch), spec.Validate()); err != nil {
-		return d.blame(err.Error())
+		return d.blame(err.Error(), err)
 	}
 	return nil
 }
@@ -239,23 +237,40 @@ func (d *declaration) errorAt(line int, format string, args ...any) *broker.Erro
 	return errorAt(line, "%s %s: %s", d.kind, d.name, fmt.Sprintf(format, args...))
 }
 
-// blame returns the error for a text from a lower layer, in the file's words. It has the line of
-// the first setting that the text mentions, or else that of the declaration.
-func (d *declaration) blame(text string) *broker.Error {
-	text = strings.TrimPrefix(text, engine.ErrInvalid.Error()+": ")
-	text = terms.Reword(text, []string{d.name}, func(name string) string {
-		if topicRows[name] == nil {
-			return ""
-		}
-		return name
-	})
-	line, first := d.line, len(text)
-	for _, s := range d.settings {
-		if at := strings.Index(text, s.key); at >= 0 && at < first {
-			line, first = s.line, at
+// suspects lists the keys that can cause an error whose text names no field, likeliest first.
+var suspects = []struct {
+	err  error
+	keys []string
+}{
+	{metastore.ErrReplication, []string{keyReplicas, keyDeadLetter}},
+	{metastore.ErrRetryConflict, []string{keyDeadLetter, keySchema, keyParent}},
+	{metastore.ErrLinkConflict, []string{keyDelay, keyParent, keySchema, keyRetention, keyExpire}},
+}
+
+// blame returns the error for err from a lower layer, which the user may be told as text. It is in
+// the file's words, and has the line of the first setting at fault, or else the declaration's.
+func (d *declaration) blame(text string, err error) *broker.Error {
+	var keys []string
+	if phrase.Split(text, err) != nil {
+		text = terms.Spell(phrase.In(err), func(part phrase.Part) string {
+			if part.Topic != "" || topicRows[terms.Key(part)] == nil {
+				return part.Text
+			}
+			keys = append(keys, terms.Key(part))
+			return terms.Key(part)
+		})
+	}
+	for _, s := range suspects {
+		if errors.Is(err, s.err) {
+			keys = append(keys, s.keys...)
 		}
 	}
-	return d.errorAt(line, "%s", text)
+	for _, key := range keys {
+		if line := d.find(key).line; line > 0 {
+			return d.errorAt(line, "%s", text)
+		}
+	}
+	return d.errorAt(d.line, "%s", text)
 }
 
 // sortByLinks puts each declaration after its parent and its dead-letter topic, which must exist
@@ -310,7 +325,7 @@ func (s setting) target(byName map[string]*declaration) *declaration {
 	if s.value == terms.None {
 		return nil
 	}
-	return byName[strings.Trim(s.value, `"`)] // see nameText
+	return byName[strings.Trim(s.value, `"`)] // see terms.TopicName
 }
 
 // AllExist reports whether s has every declared topic.

@@ -15,7 +15,7 @@ func (d *declaration) asksForPlain() bool { return d.find(keyTracked).value == "
 // needsTracking reports whether only a tracked topic can match d.
 func (d *declaration) needsTracking() bool {
 	r := requestFor(d.settings)
-	hasFewPartitions := r.Partitions != nil && *r.Partitions < minPartitions
+	hasFewPartitions := r.Partitions != nil && *r.Partitions < broker.MinPlainPartitions
 	return d.spec(r).IsTracked() || r.Expire != nil || hasFewPartitions && !d.prefersPlain()
 }
 

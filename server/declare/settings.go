@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"go.yaml.in/yaml/v4"
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
+	"narad/server/broker"
 	"narad/server/declare/terms"
 	"narad/server/internal/sqsqueue"
 )
@@ -42,6 +42,7 @@ const (
 // existing is a topic as the server has it.
 type existing struct {
 	metastore.Topic
+	values  metastore.Values // its settings
 	parent  string
 	delayMs int64
 	schema  []byte // the latest version, or nil
@@ -67,7 +68,8 @@ type setting struct {
 	in      func(*existing) string // returns the topic's value
 }
 
-// row reads the value of a key. The caller fills in the key and its line.
+// row reads the value of a key. Its error begins with the key. The caller fills in the key and its
+// line.
 type row func(*yaml.Node) (setting, error)
 
 // kind is a type of value.
@@ -76,137 +78,94 @@ type kind[T any] struct {
 	format func(T) string // is equal for values that mean the same
 }
 
-// changeable returns the row of a setting that an existing topic can be given.
-func changeable[T any](k kind[T], get func(*existing) T, set func(*request, T)) row {
-	return func(n *yaml.Node) (setting, error) {
+// rows holds the keys that a declaration may have.
+type rows map[string]row
+
+// add adds a key that is not in [metastore.Settings].
+func add[T any](to rows, key string, k kind[T], get func(*existing) T, set func(*request, T)) {
+	to[key] = func(n *yaml.Node) (setting, error) {
 		v, err := k.parse(n)
+		if err != nil {
+			return setting{}, fmt.Errorf("%s %w", key, err)
+		}
 		return setting{
 			value: k.format(v),
+			fixed: key == keyReplicas,
 			addTo: func(r *request) { set(r, v) },
 			in:    func(t *existing) string { return k.format(get(t)) },
-		}, err
+		}, nil
 	}
 }
 
-// fixed returns the row of a setting that a topic keeps from its creation.
-func fixed[T any](k kind[T], get func(*existing) T, set func(*request, T)) row {
+// rowOf returns the row of a topic's setting.
+func rowOf(s *metastore.Setting) row {
 	return func(n *yaml.Node) (setting, error) {
-		s, err := changeable(k, get, set)(n)
-		s.fixed = true
-		return s, err
+		v, err := parseSetting(s, n)
+		if err != nil {
+			return setting{}, err
+		}
+		if err := s.Check(v); err != nil {
+			return setting{}, errors.New(terms.Spell(phrase.In(err), terms.Key))
+		}
+		return setting{
+			value: terms.Format(s, v),
+			fixed: s.Fixed,
+			addTo: func(r *request) { broker.PatchForm.Set(&r.TopicPatch, metastore.Values{s.Name: v}) },
+			in:    func(t *existing) string { return terms.Format(s, t.values.InAPIForm(s.Name)) },
+		}, nil
 	}
 }
 
-// sharedRows are the settings of both topics and queues.
-var sharedRows = map[string]row{
-	keyPartitions: changeable(positive,
-		func(t *existing) int { return int(t.Partitions) },
-		func(r *request, n int) { r.Partitions = &n }),
-	keyReplicas: fixed(positive,
+var topicRows = func() rows {
+	all := rows{}
+	for _, s := range metastore.Settings {
+		all[s.Flag] = rowOf(&s)
+	}
+	add(all, keyReplicas, positive,
 		func(t *existing) int { return max(int(t.Replicas), 1) },
-		func(r *request, n int) { r.replicas = n }),
-	"max-in-flight": changeable(positive,
-		func(t *existing) int { return int(t.MaxInFlight) },
-		func(r *request, n int) { r.MaxInFlight = &n }),
-	"delete-acked": changeable(boolean,
-		func(t *existing) bool { return t.DeleteAcked },
-		func(r *request, on bool) { r.DeleteAcked = &on }),
-	"max-size": changeable(size,
-		func(t *existing) int64 { return t.MaxSizeBytes },
-		func(r *request, n int64) { r.MaxSizeBytes = &n }),
-	keyConcurrency: changeable(concurrency,
-		func(t *existing) int { return int(t.Concurrency) },
-		func(r *request, n int) { r.Concurrency = &n }),
-	keyRate: changeable(rate,
-		func(t *existing) engine.Rate { return t.Rate },
-		func(r *request, v engine.Rate) { r.Rate = &v }),
-	keyBurst: changeable(positiveMillis,
-		func(t *existing) int64 { return t.Burst().Milliseconds() },
-		func(r *request, ms int64) { r.Burst = new(duration(ms)) }),
-	keyFair: changeable(boolean,
-		func(t *existing) bool { return t.Fair },
-		func(r *request, on bool) { r.Fair = &on }),
-	keyKeyConcurrency: changeable(concurrency,
-		func(t *existing) int { return int(t.KeyConcurrency) },
-		func(r *request, n int) { r.KeyConcurrency = &n }),
-	keyKeyRate: changeable(rate,
-		func(t *existing) engine.Rate { return t.KeyRate },
-		func(r *request, v engine.Rate) { r.KeyRate = &v }),
-	"weights": changeable(weights,
-		func(t *existing) map[string]int { return t.Weights.Map() },
-		func(r *request, byKey map[string]int) { r.Weights = &byKey }),
-	"max-deliveries": changeable(positiveOrNone,
-		func(t *existing) int { return int(t.MaxDeliveries) },
-		func(r *request, n int) { r.MaxDeliveries = &n }),
-	keyDeadLetter: changeable(topicName,
-		func(t *existing) string { return t.DeadLetterTopic },
-		func(r *request, name string) { r.DeadLetterTopic = &name }),
-	keyParent: changeable(topicName,
+		func(r *request, n int) { r.replicas = n })
+	add(all, keyParent, topicName,
 		func(t *existing) string { return t.parent },
-		func(r *request, name string) { r.parent = name }),
-	keySchema: changeable(document,
-		func(t *existing) []byte { return t.schema },
-		func(r *request, doc []byte) { r.schema = doc }),
-}
-
-var topicRows = withShared(map[string]row{
-	keyRetention: changeable(retention,
-		func(t *existing) int64 { return t.RetentionMs },
-		func(r *request, ms int64) { r.RetentionMs = &ms }),
-	"visibility": changeable(positiveMillis,
-		func(t *existing) int64 { return t.VisibilityMs },
-		func(r *request, ms int64) { r.Visibility = new(duration(ms)) }),
-	keyMaxAckedAhead: changeable(positive,
-		func(t *existing) int { return int(t.MaxAckedAhead) },
-		func(r *request, n int) { r.MaxAckedAhead = &n }),
-	keyTracked: changeable(boolean,
-		func(t *existing) bool { return t.Tracked },
-		func(r *request, on bool) { r.Tracked = &on }),
-	keyExpire: expire,
-	keyDurable: changeable(forGood,
-		func(t *existing) bool { return t.DurableLeases },
-		func(r *request, on bool) { r.DurableLeases = &on }),
-	keyOrdered: fixed(boolean,
-		func(t *existing) bool { return t.Ordered },
-		func(r *request, on bool) { r.Ordered = &on }),
-	"backoff": changeable(durations,
-		func(t *existing) []int64 { return t.Backoff.DelaysMs() },
-		func(r *request, list []int64) { r.Backoff = new(each(list, duration)) }),
-	"dedup-window": changeable(positiveMillis,
-		func(t *existing) int64 { return t.DedupWindowMs },
-		func(r *request, ms int64) { r.DedupWindow = new(duration(ms)) }),
-	"dedup-records": changeable(positive,
-		func(t *existing) int { return int(t.DedupRecords) },
-		func(r *request, n int) { r.DedupRecords = &n }),
-	keyDelay: changeable(millis,
+		func(r *request, name string) { r.parent = name })
+	add(all, keyDelay, millis,
 		func(t *existing) int64 { return t.delayMs },
-		func(r *request, ms int64) { r.delayMs = ms }),
-})
-
-var queueRows = withShared(map[string]row{
-	"visibility":       attribute(sqsqueue.VisibilityTimeout, seconds),
-	keyRetention:       attribute(sqsqueue.RetentionPeriod, seconds),
-	keyDelay:           attribute(sqsqueue.DelaySeconds, seconds),
-	"receive-wait":     attribute(sqsqueue.ReceiveWait, seconds),
-	"max-message-size": attribute(sqsqueue.MaximumMessageSize, positive),
-	"tags":             tags,
-})
-
-var fifoRows = func() map[string]row {
-	rows := maps.Clone(queueRows)
-	rows["content-dedup"] = changeable(boolean,
-		func(t *existing) bool { return sqsqueue.DeduplicatesContent(&t.Topic) },
-		func(r *request, on bool) { sqsqueue.SetDeduplicatesContent(&r.TopicPatch, on) })
-	return rows
+		func(r *request, ms int64) { r.delayMs = ms })
+	add(all, keySchema, document,
+		func(t *existing) []byte { return t.schema },
+		func(r *request, doc []byte) { r.schema = doc })
+	return all
 }()
 
-func withShared(rows map[string]row) map[string]row {
-	maps.Copy(rows, sharedRows)
-	return rows
+// notForQueues are the keys of a topic that a queue lacks, because SQS fixes their values.
+var notForQueues = []string{
+	keyTracked, keyExpire, keyDurable, keyOrdered, keyMaxAckedAhead,
+	"backoff", "dedup-window", "dedup-records",
 }
 
-// attribute returns the row of a queue attribute.
-func attribute(a sqsqueue.Attribute, k kind[int]) row {
+var queueRows = func() rows {
+	all := maps.Clone(topicRows)
+	for _, key := range notForQueues {
+		delete(all, key)
+	}
+	addAttribute(all, "visibility", sqsqueue.VisibilityTimeout, seconds)
+	addAttribute(all, keyRetention, sqsqueue.RetentionPeriod, seconds)
+	addAttribute(all, keyDelay, sqsqueue.DelaySeconds, seconds)
+	addAttribute(all, "receive-wait", sqsqueue.ReceiveWait, seconds)
+	addAttribute(all, "max-message-size", sqsqueue.MaximumMessageSize, positive)
+	all["tags"] = tags
+	return all
+}()
+
+var fifoRows = func() rows {
+	all := maps.Clone(queueRows)
+	add(all, "content-dedup", boolean,
+		func(t *existing) bool { return sqsqueue.DeduplicatesContent(&t.Topic) },
+		func(r *request, on bool) { sqsqueue.SetDeduplicatesContent(&r.TopicPatch, on) })
+	return all
+}()
+
+// addAttribute adds the key of a queue attribute.
+func addAttribute(to rows, key string, a sqsqueue.Attribute, k kind[int]) {
 	bounded := k
 	bounded.parse = func(n *yaml.Node) (int, error) {
 		v, err := k.parse(n)
@@ -215,30 +174,15 @@ func attribute(a sqsqueue.Attribute, k kind[int]) row {
 		}
 		return v, err
 	}
-	return changeable(bounded,
+	add(to, key, bounded,
 		func(t *existing) int { return a.Of(&t.Topic) },
 		func(r *request, v int) { a.Set(&r.TopicPatch, v) })
-}
-
-// expire is the row of a setting that a plain topic matches with neither value.
-func expire(n *yaml.Node) (setting, error) {
-	on, err := parseBool(n)
-	return setting{
-		value: strconv.FormatBool(on),
-		addTo: func(r *request) { r.Expire = &on },
-		in: func(t *existing) string {
-			if !t.Tracked {
-				return "always"
-			}
-			return strconv.FormatBool(t.Expires())
-		},
-	}, err
 }
 
 // tags is the row of a queue's tags. Those that the file does not name are neither compared nor
 // removed (A1).
 func tags(n *yaml.Node) (setting, error) {
-	errTags := errors.New("must be a mapping of names to text")
+	errTags := errors.New("tags must be a mapping of names to text")
 	pairs, err := pairsOf(n, "a mapping")
 	if err != nil {
 		return setting{}, errTags
@@ -265,15 +209,4 @@ func tags(n *yaml.Node) (setting, error) {
 		addTo: func(r *request) { r.Tags = &engine.MapEdit{Set: want} },
 		in:    func(t *existing) string { return format(t.Tags.Get) },
 	}, nil
-}
-
-func duration(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
-
-func millisText(ms int64) string { return terms.Duration(duration(ms)) }
-
-func each[T, U any](list []T, convert func(T) U) (converted []U) {
-	for _, v := range list {
-		converted = append(converted, convert(v))
-	}
-	return converted
 }

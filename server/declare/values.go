@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
-	"time"
 
 	"go.yaml.in/yaml/v4"
 
@@ -17,39 +15,53 @@ import (
 	"narad/server/declare/terms"
 )
 
-// The kinds of value. Their errors continue a sentence that begins with the key.
-var (
-	positive       = kind[int]{parsePositive, strconv.Itoa}
-	positiveOrNone = kind[int]{parsePositiveOrNone, terms.Concurrency}
-	boolean        = kind[bool]{parseBool, strconv.FormatBool}
-	forGood        = kind[bool]{parseTrue, strconv.FormatBool}
-	topicName      = kind[string]{parseName, nameText}
-	millis         = kind[int64]{parseMillis, millisText}
-	positiveMillis = kind[int64]{parsePositiveMillis, millisText}
-	retention      = kind[int64]{parseRetention, retentionText}
-	durations      = kind[[]int64]{parseDurations, durationsText}
-	seconds        = kind[int]{parseSeconds, func(n int) string { return millisText(1000 * int64(n)) }}
-	document       = kind[[]byte]{parseDocument, documentText}
-	concurrency    = kind[int]{scalar(terms.ParseConcurrency), terms.Concurrency}
-	rate           = kind[metastore.Rate]{scalar(terms.ParseRate), metastore.Rate.String}
-	weights        = kind[map[string]int]{parseWeights, terms.Weights}
-	size           = kind[int64]{scalar(terms.ParseSize), terms.Size}
-)
-
-// scalar adapts a parser of text.
-func scalar[T any](parse func(string) (T, error)) func(*yaml.Node) (T, error) {
-	return func(n *yaml.Node) (T, error) { return parse(n.Value) }
-}
-
-func orNone(text string) string { return cmp.Or(text, terms.None) }
-
-// nameText is the inverse of parseName.
-func nameText(name string) string {
-	if name == terms.None {
-		return strconv.Quote(name)
+// parseSetting reads the value of a topic's setting. It has the form of its flag, or one that is
+// natural in YAML. The error begins with the key.
+func parseSetting(s *metastore.Setting, n *yaml.Node) (any, error) {
+	text := n.Value
+	switch {
+	case s.Unit == metastore.UnitBool:
+		on, err := parseBool(n)
+		if err != nil {
+			return nil, fmt.Errorf("%s %w", s.Flag, err)
+		}
+		text = strconv.FormatBool(on)
+	case s.Unit == metastore.UnitTopic:
+		name, err := parseName(n)
+		if err != nil {
+			return nil, fmt.Errorf("%s %w", s.Flag, err)
+		}
+		return name, nil
+	case s.Unit == metastore.UnitWeights && n.Kind == yaml.MappingNode:
+		byKey, ok := parseWeights(n)
+		if !ok {
+			return nil, fmt.Errorf("%s must map keys to numbers, such as {critical: 20}", s.Flag)
+		}
+		return byKey, nil
+	case s.Unit == metastore.UnitDelays && n.Kind == yaml.SequenceNode:
+		for _, item := range n.Content {
+			text += cmp.Or(resolve(item).Value, "?") + "," // an empty item must not be skipped
+		}
+	case s.Unit == metastore.UnitDelays && text == "":
+		return nil, fmt.Errorf("%s must be a list of durations, such as [1s, 10s, 1m], or none", s.Flag)
 	}
-	return orNone(name)
+
+	v, err := terms.Parse(s, text)
+	if v == int64(0) && s.Zero == metastore.ZeroDefault { // servers' defaults may differ
+		return nil, fmt.Errorf("%s must be %s", s.Flag, terms.Spell(s.Range(), terms.Key))
+	}
+	return v, err
 }
+
+// The kinds of the other values. Their errors continue a sentence that begins with the key.
+var (
+	positive  = kind[int]{parsePositive, strconv.Itoa}
+	boolean   = kind[bool]{parseBool, strconv.FormatBool}
+	topicName = kind[string]{parseName, terms.TopicName}
+	millis    = kind[int64]{parseMillis, terms.Millis}
+	seconds   = kind[int]{parseSeconds, func(n int) string { return terms.Millis(1000 * int64(n)) }}
+	document  = kind[[]byte]{parseDocument, documentText}
+)
 
 func parsePositive(n *yaml.Node) (int, error) {
 	v, err := strconv.ParseInt(n.Value, 10, 32)
@@ -59,27 +71,11 @@ func parsePositive(n *yaml.Node) (int, error) {
 	return int(v), nil
 }
 
-func parsePositiveOrNone(n *yaml.Node) (int, error) {
-	if terms.IsNoLimit(n.Value) {
-		return 0, nil
-	}
-	return parsePositive(n)
-}
-
 func parseBool(n *yaml.Node) (on bool, err error) {
 	if isNull(n) || !decodeScalar(n, &on) {
 		return false, errors.New("must be true or false")
 	}
 	return on, nil
-}
-
-// parseTrue is for a setting that other topics and settings can turn on, and nothing can turn off.
-func parseTrue(n *yaml.Node) (bool, error) {
-	on, err := parseBool(n)
-	if err == nil && !on {
-		return false, errors.New("cannot be turned off: leave it out")
-	}
-	return on, err
 }
 
 // parseName reads the name of a topic, or none as "". In quotes, none is a name.
@@ -94,17 +90,9 @@ func parseName(n *yaml.Node) (string, error) {
 }
 
 func parseMillis(n *yaml.Node) (int64, error) {
-	d, err := terms.ParseDuration(n.Value)
-	if err != nil || d < 0 || d%time.Millisecond != 0 {
-		return 0, errors.New("must be a duration with units, such as 500ms, 30s, 5m, 12h or 7d")
-	}
-	return d.Milliseconds(), nil
-}
-
-func parsePositiveMillis(n *yaml.Node) (int64, error) {
-	ms, err := parseMillis(n)
-	if err == nil && ms == 0 {
-		return 0, errors.New("must be at least 1ms")
+	ms, err := terms.ParseMillis(n.Value)
+	if ms < 0 {
+		return 0, errors.New("must not be negative")
 	}
 	return ms, err
 }
@@ -117,65 +105,16 @@ func parseSeconds(n *yaml.Node) (int, error) {
 	return int(ms / 1000), err
 }
 
-func parseWeights(n *yaml.Node) (map[string]int, error) {
-	errWeights := errors.New("must be a mapping of keys to numbers, such as {critical: 20}, or none")
-	if n.Value == terms.None {
-		return nil, nil
-	}
-	if byKey, err := terms.ParseWeights(n.Value); err == nil { // as the flag has them
-		return byKey, nil
-	}
+func parseWeights(n *yaml.Node) (byKey map[string]int, ok bool) {
 	pairs, err := pairsOf(n, "a mapping")
-	if err != nil || isNull(n) {
-		return nil, errWeights
-	}
-	byKey := map[string]int{}
+	byKey = map[string]int{}
 	for _, p := range pairs {
 		if byKey[p.key], err = strconv.Atoi(p.value.Value); err != nil {
-			return nil, errWeights
+			break
 		}
 	}
-	return byKey, nil
+	return byKey, err == nil
 }
-
-func parseRetention(n *yaml.Node) (int64, error) {
-	if n.Value == terms.Forever {
-		return 0, nil
-	}
-	return parseMillis(n)
-}
-
-func retentionText(ms int64) string {
-	if ms == 0 {
-		return terms.Forever
-	}
-	return millisText(ms)
-}
-
-func parseDurations(n *yaml.Node) (list []int64, err error) {
-	errDurations := errors.New("must be a list of durations with units, such as [1s, 10s, 1m]")
-	items := n.Content
-	switch {
-	case n.Value == terms.None:
-		return nil, nil
-	case n.Kind == yaml.ScalarNode: // as the flag has them
-		for text := range strings.SplitSeq(n.Value, ",") {
-			items = append(items, &yaml.Node{Value: strings.TrimSpace(text)})
-		}
-	case n.Kind != yaml.SequenceNode:
-		return nil, errDurations
-	}
-	for _, item := range items {
-		ms, err := parseMillis(resolve(item))
-		if err != nil {
-			return nil, errDurations
-		}
-		list = append(list, ms)
-	}
-	return list, nil
-}
-
-func durationsText(list []int64) string { return orNone(strings.Join(each(list, millisText), ",")) }
 
 // parseDocument reads a JSON Schema that is written in YAML, or as JSON in a string.
 func parseDocument(n *yaml.Node) ([]byte, error) {
@@ -198,7 +137,7 @@ func parseDocument(n *yaml.Node) ([]byte, error) {
 func documentText(doc []byte) string {
 	canonical := schema.Normalize(doc)
 	if canonical == nil {
-		return orNone("")
+		return terms.None
 	}
 	return fmt.Sprintf("sha256:%.6x", sha256.Sum256(canonical))
 }

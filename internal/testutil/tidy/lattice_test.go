@@ -29,7 +29,8 @@ env, internal/record, internal/invariant < wal, segment # each log owns its file
 env, internal/record, internal/invariant, internal/minheap < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
 env < internal/pace # every rate limit shares it
 inflight, internal/pace, internal/minheap < engine/ledger # it decides what is due, and never reads a message
-env, internal/base < internal/metastore # metadata is independent of message storage
+NONE < internal/phrase # any layer can name the fields in its errors
+env, internal/base, internal/phrase < internal/metastore # metadata is independent of message storage
 env, internal/invariant, internal/fifo < engine/waitqueue # waiters depend only on tasks and clocks
 env, internal/statefile < engine/age # message ages depend only on clocks, and the file that remembers them
 internal/pace < server/internal/admit # it counts units, whatever the resource

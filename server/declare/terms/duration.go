@@ -38,6 +38,27 @@ func ParseDuration(text string) (time.Duration, error) {
 	return 24*daysAsHours + d, nil
 }
 
+// ParseMillis reads a duration as milliseconds. Its error continues a sentence that begins with the
+// name of the setting.
+func ParseMillis(text string) (int64, error) {
+	d, err := ParseDuration(text)
+	if err != nil {
+		return 0, errors.New("must be a duration with units, such as 500ms, 30s, 5m, 12h or 7d")
+	}
+	if d%time.Millisecond != 0 {
+		return 0, fmt.Errorf("is %s, but must be whole milliseconds, such as 1ms", d)
+	}
+	return d.Milliseconds(), nil
+}
+
+// Millis is [Duration] for milliseconds, of which the API allows more than a duration holds.
+func Millis(ms int64) string {
+	if d := time.Duration(ms) * time.Millisecond; d.Milliseconds() == ms {
+		return Duration(d)
+	}
+	return fmt.Sprintf("%dms", ms)
+}
+
 // Duration formats a duration exactly, as ParseDuration reads it: "7d", "1h30m".
 func Duration(d time.Duration) string {
 	if d <= 0 {

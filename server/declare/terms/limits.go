@@ -32,29 +32,8 @@ func Decimal(number string) string { return leadingZeros.ReplaceAllString(number
 // The API removes a limit that is set to 0, but someone who writes 0 may mean the opposite.
 var errZero = errors.New(`cannot be 0: "none" removes the limit, and "narad topic pause" stops deliveries`)
 
-// ParseConcurrency reads a number of leases, or [None] as 0. Like those of the other parsers here,
-// its error continues a sentence that begins with the name of the setting.
-func ParseConcurrency(text string) (int, error) {
-	switch n, err := strconv.Atoi(text); {
-	case IsNoLimit(text):
-		return 0, nil
-	case err == nil && n == 0:
-		return 0, errZero
-	case err == nil && n > 0 && n <= metastore.MaxConcurrency:
-		return n, nil
-	}
-	return 0, fmt.Errorf("must be 1 to %d, such as 10, or none", metastore.MaxConcurrency)
-}
-
-// Concurrency is the inverse of [ParseConcurrency].
-func Concurrency(n int) string {
-	if n == 0 {
-		return None
-	}
-	return strconv.Itoa(n)
-}
-
-// ParseRate reads a rate such as "10/s", or [None].
+// ParseRate reads a rate such as "10/s", or [None]. Its error continues a sentence that begins with
+// the name of the setting.
 func ParseRate(text string) (metastore.Rate, error) {
 	if count, _, _ := strings.Cut(text, "/"); count == "0" {
 		return metastore.Rate{}, errZero
@@ -68,8 +47,8 @@ func ParseRate(text string) (metastore.Rate, error) {
 	return metastore.ParseRate(text)
 }
 
-// ParseWeights reads a list such as "critical=20,bulk=2", or [None] as an empty map.
-func ParseWeights(text string) (map[string]int, error) {
+// parseWeights reads a list such as "critical=20,bulk=2", or [None] as an empty map.
+func parseWeights(text string) (map[string]int, error) {
 	byKey := map[string]int{}
 	if text == None {
 		return byKey, nil
@@ -86,7 +65,7 @@ func ParseWeights(text string) (map[string]int, error) {
 	return byKey, nil
 }
 
-// Weights is the inverse of [ParseWeights], with the keys sorted.
+// Weights formats weights as a list such as "bulk=2,critical=20", or [None].
 func Weights(byKey map[string]int) string {
 	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(byKey)) {

@@ -1,29 +1,12 @@
 package terms
 
 import (
-	"errors"
 	"math"
 	"strconv"
 	"strings"
 
 	"github.com/dustin/go-humanize"
-
-	"narad/internal/metastore"
 )
-
-var errSize = errors.New("must be at least 1MiB, such as 500MiB or 20GiB, or none")
-
-// ParseSize reads a topic's size limit, such as "20GiB" or "500MB", or [None] as 0.
-func ParseSize(text string) (bytes int64, err error) {
-	if IsNoLimit(text) {
-		return 0, nil
-	}
-	n, ok := ParseBytes(text)
-	if !ok || n < metastore.LowestMaxSize {
-		return 0, errSize
-	}
-	return n, nil
-}
 
 // ParseBytes reads any size, such as "4096", "500MB" or "1.2 GiB".
 func ParseBytes(text string) (bytes int64, ok bool) {
@@ -32,11 +15,8 @@ func ParseBytes(text string) (bytes int64, ok bool) {
 	return int64(n), err == nil && n <= math.MaxInt64 && !strings.Contains(text, ",")
 }
 
-// Size is the inverse of [ParseSize]. It uses the largest unit that is exact.
+// Size formats a size in the largest unit that is exact.
 func Size(bytes int64) string {
-	if bytes == 0 {
-		return None
-	}
 	units := []struct {
 		name  string
 		bytes int64
@@ -45,7 +25,7 @@ func Size(bytes int64) string {
 		{"MiB", 1 << 20}, {"MB", 1e6}, {"KiB", 1 << 10},
 	}
 	for _, unit := range units {
-		if bytes%unit.bytes == 0 {
+		if bytes != 0 && bytes%unit.bytes == 0 {
 			return strconv.FormatInt(bytes/unit.bytes, 10) + unit.name
 		}
 	}

@@ -102,7 +102,7 @@ func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 	r.learn()
 	r.sample()
 	s := askData(t, r, "topic=mine", everything)
-	require.Equal(t, []any{"secret-dead", []string{"secret"}}, []any{s.Topic.DeadLetterTopic, s.Topic.Sources})
+	require.Equal(t, []any{"secret-dead", []string{"secret"}}, []any{s.Topic.Settings.DeadLetterTopic, s.Topic.Sources})
 	require.Equal(t, health.Problems{{Text: "secret-dead: 3 dead letters.", Topic: "secret-dead"}}, s.Problems)
 	require.EqualValues(t, 3, s.Totals.DeadLetters)
 	require.NotEmpty(t, s.Totals.History.Waiting)

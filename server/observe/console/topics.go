@@ -102,19 +102,10 @@ type (
 	}
 	topicDetail struct {
 		topicStatus
-		RetentionMs     int64  `json:"retention_ms"`
-		Expires         bool   `json:"expires,omitzero"` // the retention removes open messages too
-		DeleteAcked     bool   `json:"delete_acked,omitzero"`
-		MaxSizeBytes    int64  `json:"max_size_bytes,omitzero"`
-		VisibilityMs    int64  `json:"visibility_timeout_ms"`
-		MaxInFlight     int32  `json:"max_in_flight_per_partition"`
-		Tracked         bool   `json:"tracked,omitzero"`
-		Ordered         bool   `json:"ordered,omitzero"`
-		MaxDeliveries   int32  `json:"max_deliveries,omitzero"`
-		DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
-		metastore.Limits
-		May   map[string]bool   `json:"may"` // which buttons to offer
-		Parts []partitionStatus `json:"parts"`
+		Settings metastore.Topic   `json:"settings"`
+		Expires  bool              `json:"expires,omitzero"` // the retention removes open messages too
+		May      map[string]bool   `json:"may"`              // which buttons to offer
+		Parts    []partitionStatus `json:"parts"`
 	}
 	partitionStatus struct {
 		Partition int32 `json:"partition"`
@@ -253,16 +244,7 @@ func (c *clusterView) readable(may rights) readableTopics {
 
 // describe adds a topic's settings, and what the user may do with it.
 func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
-	t.RetentionMs = info.RetentionMs
-	t.Expires = info.Expires()
-	t.DeleteAcked = info.DeleteAcked
-	t.MaxSizeBytes = info.MaxSizeBytes
-	t.VisibilityMs = info.VisibilityMs
-	t.MaxInFlight = info.MaxInFlight
-	t.Tracked = info.Tracked
-	t.MaxDeliveries = info.MaxDeliveries
-	t.Ordered = info.Ordered
-	t.Limits = info.Limits
+	t.Settings, t.Expires = info.Public(), info.Expires()
 	if !r.may.consume(info) { // a key is part of its message
 		for i := range t.Parts {
 			t.Parts[i].Blockers = private.WithoutKeys(t.Parts[i].Blockers)
@@ -270,8 +252,8 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 		}
 	}
 	// Do not reveal the name of a topic that the user may not read.
-	if r.byName[info.DeadLetterTopic] != nil {
-		t.DeadLetterTopic = info.DeadLetterTopic
+	if r.byName[info.DeadLetterTopic] == nil {
+		t.Settings.DeadLetterTopic = ""
 	}
 
 	mayProduceTo := func(source string) bool { return r.may.produce(r.byName[source]) }

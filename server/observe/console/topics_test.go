@@ -144,7 +144,7 @@ func TestStatusNamesBlockingKeys(t *testing.T) {
 	_, err = r.e.Stats("jobs") // reads ahead
 	require.NoError(t, err)
 	s := askData(t, r, "topic=jobs", everything)
-	require.True(t, s.Topic.Ordered)
+	require.True(t, s.Topic.Settings.Ordered)
 	require.Equal(t, []private.Blocker{{Key: "ann", Behind: 2}}, s.Topic.Parts[0].Blockers)
 
 	onlyRead := func(a auth.Action, _, _ string) bool { return a == auth.Read }

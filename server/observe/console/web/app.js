@@ -240,19 +240,19 @@ const actions = {
 function topicView(s) {
   const t = s.topic;
   if (!t) return { title: s.view.topic, about: "There is no such topic, or you have no grant on it." };
-  const sources = t.dead_letter_sources;
+  const sources = t.dead_letter_sources, set = t.settings;
   return {
     title: t.name,
     about: [
-      t.retention_ms ? "retention " + duration(t.retention_ms) : "kept forever",
-      t.retention_ms > 0 && (t.expires ? " · open messages expire" : " · open messages are kept"), " · visibility timeout " + duration(t.visibility_timeout_ms),
-      t.replicas && ` · ${t.replicas} copies`,
-      t.delete_acked && " · deletes acked messages", t.max_size_bytes && " · size limit " + size(t.max_size_bytes),
-      t.concurrency && ` · concurrency ${number(t.concurrency)}`, t.rate && " · rate " + t.rate,
-      t.fair && " · fair", t.key_concurrency && ` · key concurrency ${number(t.key_concurrency)}`, t.key_rate && " · key rate " + t.key_rate,
-      t.weights && [" · weights ", Object.entries(t.weights).map(([key, weight], i) => [i && ", ", verbatim(key), "=" + weight])],
-      t.tracked && " · tracked", t.ordered && " · ordered by key", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,
-      t.dead_letter_topic && [", then ", topicLink(t.dead_letter_topic)],
+      set.retention_ms ? "retention " + duration(set.retention_ms) : "kept forever",
+      set.retention_ms > 0 && (t.expires ? " · open messages expire" : " · open messages are kept"), " · visibility timeout " + duration(set.visibility_timeout_ms),
+      set.replicas && ` · ${set.replicas} copies`,
+      set.delete_acked && " · deletes acked messages", set.max_size_bytes && " · size limit " + size(set.max_size_bytes),
+      set.concurrency && ` · concurrency ${number(set.concurrency)}`, set.rate && " · rate " + set.rate,
+      set.fair && " · fair", set.key_concurrency && ` · key concurrency ${number(set.key_concurrency)}`, set.key_rate && " · key rate " + set.key_rate,
+      set.weights && [" · weights ", Object.entries(set.weights).map(([key, weight], i) => [i && ", ", verbatim(key), "=" + weight])],
+      set.tracked && " · tracked", set.ordered && " · ordered by key", set.max_deliveries && ` · at most ${set.max_deliveries === 1 ? "1 delivery" : set.max_deliveries + " deliveries"}`,
+      set.dead_letter_topic && [", then ", topicLink(set.dead_letter_topic)],
       sources?.map((source, i) => [i ? ", " : " · dead letters of ", topicLink(source)]),
     ],
     actions: Object.entries(actions).filter(([id]) => id !== "redrive" || sources).map(([id, a]) =>

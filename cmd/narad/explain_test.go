@@ -5,8 +5,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"narad/client"
 )
 
 func TestErrorsNameFlags(t *testing.T) {
@@ -19,15 +17,17 @@ func TestErrorsNameFlags(t *testing.T) {
 	}
 	for line, want := range map[string]string{
 		"topic add b --retention 5m":                          "--retention is 5m, must be 0 (forever) or at least 1h",
+		"topic edit a --max-in-flight -500":                   "--max-in-flight is -500, must be 1 to 1048576",
+		"topic edit a --partitions 1":                         "--partitions is 1, but the topic has 3",
 		"topic add b --partitions 2 --plain":                  "--partitions is 2,",
 		"topic add b --replicas 2":                            "--replicas is 2,",
 		"topic add b --max-in-flight 900000 --durable-leases": "--max-in-flight is 900000, must be at most 131072 with --durable-leases",
 		"topic add b --max-acked-ahead -1":                    "--max-acked-ahead is -1,",
 		"topic add b --backoff 2h --retention 1h --expire":    "--backoff has a delay of 2h, which outlasts --retention of 1h;",
-		"topic add b --backoff 400d":                          "--backoff must be 0 to 365d",
+		"topic add b --backoff 400d":                          "--backoff has a delay of 400d, must be 0 to 365d",
 		"topic add b --backoff " + strings.Repeat("1s,", 17):  "--backoff has 17 delays, must have at most 16",
-		"topic add b --dedup-window 2d":                       "--dedup-window must be 1ms to 1d",
-		"topic add b --dedup-records 9999999":                 "--dedup-records must be 1 to 1000000",
+		"topic add b --dedup-window 2d":                       "--dedup-window is 2d, must be 1ms to 1d",
+		"topic add b --dedup-records 9999999":                 "--dedup-records is 9999999, must be 1 to 1000000",
 		"topic add b --max-deliveries 2 --dead-letter b":      "its own --dead-letter;",
 		"topic add b --delay 1s":                              "--delay requires --parent",
 		"topic add max_deliveries":                            "max_deliveries",
@@ -44,16 +44,5 @@ func TestErrorsNameFlags(t *testing.T) {
 		"sub max_deliveries --ack --visibility 1d":            "--visibility must be",
 	} {
 		require.Contains(t, narad("", append(strings.Fields(line), s)...).stderr, want, line)
-	}
-
-	set, _, err := new(app).root().Find([]string{"remote", "set"})
-	require.NoError(t, err)
-	for text, want := range map[string]string{
-		"conn_max_age_ms is 1, must be 10000 to 3600000":         "--conn-max-age is 1ms, must be 10s to 1h",
-		"max_in_flight is 999, must be 1 to 256":                 "--max-in-flight is 999, must be 1 to 256",
-		"changing url, username or ca_pem requires the password": "changing --url, --username or --ca-file requires the password",
-		"set http.tls_cert_file":                                 "set http.tls_cert_file",
-	} {
-		require.Equal(t, "the server responded 400: "+want, inFlags(set, &client.Error{Status: 400, Text: text}))
 	}
 }
