@@ -211,7 +211,7 @@ func (m *Machine) Boot(main func(e *env.Env)) *Process {
 	m.process = p
 	w.stats.Boots++
 	if w.Logging() {
-		w.Notef(BootLine, "%s: boot", p)
+		w.notef(Line{Kind: BootLine, Process: p.String()}, "%s: boot", p)
 	}
 	w.spawn(p, "main", func() { main(p.env) })
 	return p
@@ -237,7 +237,7 @@ func (m *Machine) Pause(d time.Duration) {
 	w.stats.Pauses++
 	w.report(Incident{Kind: MachinePaused, Machine: m.name, For: d})
 	if w.Logging() {
-		w.Notef(PauseLine, "%s: pause for %v", m.name, d)
+		w.notef(Line{Kind: PauseLine, For: d}, "%s: pause for %v", m.name, d)
 	}
 	m.pausedUntil = max(m.pausedUntil, w.now+int64(d))
 	w.timers.disarm(&m.pause)

@@ -108,7 +108,7 @@ func (p *Process) drained() {
 	}
 	p.exited = true
 	if p.w.Logging() {
-		p.w.Notef(ExitLine, "%s: exited", p)
+		p.w.notef(Line{Kind: ExitLine, Process: p.String()}, "%s: exited", p)
 	}
 	p.end()
 }

@@ -174,7 +174,7 @@ func (w *World) delay(t *task, d time.Duration) {
 	t.timer.kind = timerRelease
 	w.timers.arm(&t.timer, w.now+int64(d))
 	if w.Logging() {
-		w.Notef(StarvationLine, "starve %s for %v", t, d)
+		w.notef(Line{Kind: StarvationLine, For: d}, "starve %s for %v", t, d)
 	}
 }
 

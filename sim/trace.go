@@ -45,6 +45,9 @@ type Line struct {
 	Task Task
 	Kind LineKind
 	Text string
+
+	For     time.Duration // of a PauseLine or a StarvationLine
+	Process string        // of a BootLine or an ExitLine
 }
 
 // LineKind says what a line of the event log reports, so that no program has to read its text.
@@ -183,8 +186,13 @@ func (w *World) Logf(format string, args ...any) { w.Notef(DetailLine, format, a
 
 // Notef is like [World.Logf], for a line that reports of a run must be able to find.
 func (w *World) Notef(kind LineKind, format string, args ...any) {
+	w.notef(Line{Kind: kind}, format, args...)
+}
+
+func (w *World) notef(l Line, format string, args ...any) {
 	if tr := w.options.Trace; tr != nil && tr.Line != nil {
-		tr.Line(Line{env.Instant(w.now), Task{w.current}, kind, fmt.Sprintf(format, args...)})
+		l.At, l.Task, l.Text = env.Instant(w.now), Task{w.current}, fmt.Sprintf(format, args...)
+		tr.Line(l)
 	}
 	if w.options.Log == nil {
 		return

@@ -84,7 +84,7 @@ func (r *Recording) addNodeStates(s *laneSet) {
 	for _, l := range r.Lines {
 		what := map[sim.LineKind]string{sim.BootLine: "recovering", sim.ExitLine: "down"}[l.Kind]
 		if what != "" {
-			node := nodeOfProcess(l.process())
+			node := nodeOfProcess(l.Process)
 			changes = append(changes, change{l.At, node, what})
 		}
 	}
@@ -150,13 +150,7 @@ func otherFault(l Line) (item, bool) {
 	default:
 		return item{}, false
 	}
-	i := item{seconds(l.At), seconds(l.At), kind, l.Text, ""}
-	if _, length, ok := strings.Cut(l.Text, " for "); ok && kind != "fault" {
-		if d, err := time.ParseDuration(length); err == nil {
-			i.To += d.Seconds()
-		}
-	}
-	return i, true
+	return item{seconds(l.At), seconds(l.At.Add(l.For)), kind, l.Text, ""}, true
 }
 
 // clients draws the calls of each client.

@@ -3,7 +3,7 @@ package report
 import (
 	"bytes"
 	"slices"
-	"strings"
+	"time"
 
 	"narad/engine"
 	"narad/engine/event"
@@ -87,6 +87,9 @@ type Line struct {
 	Kind  sim.LineKind
 	Text  string
 	Order int
+
+	For     time.Duration // see [sim.Line]
+	Process string
 }
 
 // maxLines limits the number of observations of each kind.
@@ -162,7 +165,7 @@ func observe(c campaign.Case, o workload.Options, f *copyWatcher) *Recording {
 		if l.Kind == sim.DetailLine || len(r.Lines) >= maxLines {
 			return
 		}
-		r.Lines = append(r.Lines, Line{l.At, r.name(l.Task), l.Kind, l.Text, r.next()})
+		r.Lines = append(r.Lines, Line{l.At, r.name(l.Task), l.Kind, l.Text, r.next(), l.For, l.Process})
 		if isFault(l.Kind) {
 			f.now.At, struck = l.At, true
 		}
@@ -217,12 +220,6 @@ func isFault(kind sim.LineKind) bool {
 		return true
 	}
 	return false
-}
-
-// process returns the name of the process that a BootLine or an ExitLine is about.
-func (l Line) process() string {
-	name, _, _ := strings.Cut(l.Text, ": ")
-	return name
 }
 
 // copyPage returns porcupine's visualization of one stored copy's history, or nil if it is empty.

@@ -270,7 +270,7 @@ func (s *sequencer) down(e Entry) bool {
 			continue
 		}
 		restarts := func(l Line) bool {
-			boots := l.Kind == sim.BootLine && nodeOfProcess(l.process()) == c.Node
+			boots := l.Kind == sim.BootLine && nodeOfProcess(l.Process) == c.Node
 			return boots && l.Order > c.Order && l.At <= e.At
 		}
 		down = !slices.ContainsFunc(s.r.Lines, restarts) // the latest crash decides

@@ -96,9 +96,9 @@ func TestStoryOfANoisyRun(t *testing.T) {
 func TestStoryHasTheCallThatFailed(t *testing.T) {
 	at := func(seconds float64) env.Instant { return env.Instant(seconds * 1e9) }
 	r := &Recording{End: at(8), Lines: []Line{
-		{At: at(1), Kind: sim.StarvationLine, Text: "starve n1.1/pump#3 for 2s"},
-		{At: at(6), Kind: sim.StarvationLine, Text: "starve n1.1/rpc#4 for 1.7s"},
-		{At: at(7), Kind: sim.StarvationLine, Text: "starve n1.1/pump#3 for 1ms"},
+		{At: at(1), Kind: sim.StarvationLine, Text: "starve n1.1/pump#3 for 2s", For: 2 * time.Second},
+		{At: at(6), Kind: sim.StarvationLine, Text: "starve n1.1/rpc#4 for 1.7s", For: 1700 * time.Millisecond},
+		{At: at(7), Kind: sim.StarvationLine, Text: "starve n1.1/pump#3 for 1ms", For: time.Millisecond},
 	}}
 	r.Calls = []workload.Call{{Name: "ack", Node: "n3", Start: at(5), End: r.End}}
 	for i := range 100 {

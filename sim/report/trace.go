@@ -226,9 +226,8 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 
 // delays reports whether a starvation may account for much of the time that a call has taken.
 func delays(starvation Line, c workload.Call) bool {
-	span, _ := otherFault(starvation)
-	from, to := seconds(c.Start), seconds(c.End)
-	return to > from && min(span.To, to)-max(span.From, from) >= (to-from)/4
+	overlap := min(starvation.At.Add(starvation.For), c.End).Sub(max(starvation.At, c.Start))
+	return overlap > 0 && overlap >= c.End.Sub(c.Start)/4
 }
 
 // touches reports whether text names one of the subject's nodes, or no node at all. Any node may
@@ -272,9 +271,9 @@ func lineEntry(l Line) Entry {
 	case isFault(l.Kind):
 		e.Kind = "fault"
 	case l.Kind == sim.BootLine:
-		e.Who, e.Text = nodeOfProcess(l.process()), "process "+l.process()+" starts"
+		e.Who, e.Text = nodeOfProcess(l.Process), "process "+l.Process+" starts"
 	case l.Kind == sim.ExitLine:
-		e.Who, e.Text = nodeOfProcess(l.process()), "process "+l.process()+" exits"
+		e.Who, e.Text = nodeOfProcess(l.Process), "process "+l.Process+" exits"
 	case l.Kind == sim.MetadataLine:
 		e.Kind, e.Text = "engine", fmt.Sprintf("%.200s", l.Text)
 	}
