@@ -71,6 +71,7 @@ func eachTransport(t *testing.T, o Options, test func(*testing.T, Options)) {
 	})
 }
 
+// After a balancer's failover every pooled connection is dead, and each attempt would take another.
 func TestRetryAfterAFailoverDials(t *testing.T) {
 	for name, dead := range map[string]http.HandlerFunc{"reset": hangUp, "silent": ignore} {
 		t.Run(name, func(t *testing.T) {

@@ -57,6 +57,8 @@ func TestAckRetry(t *testing.T) {
 	})
 }
 
+// The usual attempts take less than a second, and an ack that is given up blocks an ordered key for
+// the rest of its lease.
 func TestAckInTrackedTopicOutlastsARestart(t *testing.T) {
 	downFor := func(outage time.Duration, deliveryCount int) func(request) reply {
 		return func(q request) reply {
@@ -117,6 +119,7 @@ func TestCallsOutlastARestart(t *testing.T) {
 	}
 }
 
+// With two nodes, a plain round-robin would send every consume to one and every ack to the other.
 func TestWorkerLoopConsumesAtEveryNode(t *testing.T) {
 	virtual(t, "http://a:1,http://b:1", Options{}, statuses(204), func(t *testing.T, c *Client, tr *transport) {
 		asked := map[string]bool{}

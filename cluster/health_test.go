@@ -36,6 +36,7 @@ func freeBytes(t *testing.T, m *simcluster.Member) int64 {
 	return space.Free
 }
 
+// An owner whose peers could fill its disk would have no room left to save its acks.
 func TestPeerCommitsRespectTheFloor(t *testing.T) {
 	simcluster.Run(t, smallDisks, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})
@@ -144,7 +145,8 @@ func TestSpilledMessagesDegradeANode(t *testing.T) {
 	})
 }
 
-// The owner's disk hangs while its process keeps responding to probes.
+// The owner's disk hangs while its process keeps responding to probes. An empty probe needs no
+// disk, so its success must not end the reroute.
 func TestRerouteLastsWhileACommitHangs(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})

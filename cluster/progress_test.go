@@ -174,6 +174,7 @@ func TestDeadSourceHoldsNoSlots(t *testing.T) {
 	})
 }
 
+// A removal that required a report at the latest version would never get one.
 func TestDecommissionUnderMetadataTraffic(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
 		load(c, "a", 4, 10)

@@ -89,6 +89,8 @@ func drainAll(c *simcluster.Cluster) (payloads []string) {
 	}
 }
 
+// Without a probation, a flapping link or a crash loop would move the leadership every second. A
+// restart can be shorter than the silence that counts as a failure, so a broken session counts too.
 func TestLeadershipReturnsToANodeThatStaysWell(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it waits out many backoffs
 	type fault func(c *simcluster.Cluster, m *simcluster.Member)

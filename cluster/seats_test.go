@@ -162,6 +162,7 @@ func TestWhatAGroupIsMissing(t *testing.T) {
 	require.False(t, describe(s).Complete, "the metastore does not know yet")
 }
 
+// A replica that is removed behind a cut link does not learn so, and would count as lagging.
 func TestLeaderNamesRemovedReplicas(t *testing.T) {
 	wanted := &metastore.Group{Leaving: []metastore.Seat{{Member: "c", ID: 3}, {Member: "d", ID: 4}}}
 	s := group.Status{

@@ -253,6 +253,7 @@ func TestDeleteWaitsForAllMembers(t *testing.T) {
 	}
 }
 
+// A deletion waits for a node that is down to be marked dead, which outlasts the grace period.
 func TestStopInterruptsDelete(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		leader := c.Leader()
@@ -372,6 +373,7 @@ func TestTopicWithoutATombstoneIsQuarantined(t *testing.T) {
 	}
 }
 
+// The creation must not return before its new groups have leaders, or the next request would fail.
 func TestFirstReplicatedTopicNeedsEveryFounder(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		create := func(name string) error {

@@ -148,6 +148,7 @@ func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
 	}
 }
 
+// Older metadata has fewer partitions, so the start must look for directories beyond that count.
 func TestOlderMetastoreReportsExtraPartitions(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		grow := func(e *core) {

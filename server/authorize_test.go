@@ -313,6 +313,7 @@ func TestDeadLetterHidesItsSource(t *testing.T) {
 	}
 }
 
+// A link copies the parent's messages, so owning both topics is not enough to make one.
 func TestOwnerCannotReadThroughAChild(t *testing.T) {
 	n := newNode(t, settings{})
 	eve := withEve(n)

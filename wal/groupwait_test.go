@@ -44,7 +44,8 @@ func TestGroupWaitWaitsForWokenWriters(t *testing.T) {
 	sameWait(t, g, 0, false, 6000, false) // a single writer
 }
 
-// Even the first sample cannot make a batch wait for long.
+// Even the first sample cannot make a batch wait for long. The wait is a share of the average sync
+// time, which one stalled sync would dominate.
 func TestGroupWaitAfterAStall(t *testing.T) {
 	g := &groupWait{}
 	g.committed(time.Minute, 2, 0)

@@ -144,7 +144,7 @@ var endings = map[string]func(*node.Node) error{
 	},
 }
 
-// F9
+// F9: deleting a parent must wait for its child as a detach does.
 func TestChildCatchesUpBeforeItsParentEnds(t *testing.T) {
 	config := simcluster.Config{Options: func(_ *simcluster.Member, o *node.Options) {
 		o.Fanout.Linger = time.Minute
@@ -186,6 +186,7 @@ func TestChildlessTopicEndsAtOnce(t *testing.T) {
 	})
 }
 
+// Waiting for the leader to confirm a deletion is no fault, and must fire no alert.
 func TestTopicEndsQuietlyUnderProducers(t *testing.T) {
 	for _, end := range endings {
 		report(t, three, func(f *rig) {

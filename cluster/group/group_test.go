@@ -782,6 +782,8 @@ func TestLeaderResumesAfterAnOverdueHandover(t *testing.T) {
 	})
 }
 
+// A handover that ran into its timeout would pause the partitions, and its backoff would keep the
+// leader from handing over at its own stop.
 func TestLeaderResumesAtOnceIfItsSuccessorStops(t *testing.T) {
 	script(t, func(r *rig) {
 		r.prefer("a", "a")
@@ -2134,6 +2136,7 @@ func TestUrgentEntriesDoNotWaitForATick(t *testing.T) {
 	})
 }
 
+// Each poll of a waiting request would otherwise make a leader with a failing disk reopen its log.
 func TestFailingApplyIsNotHurried(t *testing.T) {
 	script(t, func(r *rig) {
 		m := r.leader(1)

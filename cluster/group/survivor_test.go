@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// Copies are not compared by their records, because a complete one may have yet to apply them.
 func TestSurvivor(t *testing.T) {
 	worstFirst := []LogEnd{
 		{Damaged: true, Lineage: 9},

@@ -96,6 +96,7 @@ func TestProblems(t *testing.T) {
 	}
 }
 
+// During a rolling restart, a node may know no leader for a moment.
 func TestRecoveryIsAdvisedOnlyWithoutAMajority(t *testing.T) {
 	up := MemberOf(cluster.MemberView{Voter: true, Status: &cluster.Status{NotReady: "no leader"}})
 	down := Member{Voter: true, StatusError: "refused"}

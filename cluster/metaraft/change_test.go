@@ -130,6 +130,8 @@ func TestWithoutQuorum(t *testing.T) {
 	})
 }
 
+// A removed node has only a copy of the state without schemas, against which it cannot plan a
+// change.
 func TestRemovedFollowerMakesNoChanges(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		leader := c.leader()

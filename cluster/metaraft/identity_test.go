@@ -92,7 +92,7 @@ func TestVolumeReplacedDuringPartitionIsFenced(t *testing.T) {
 	})
 }
 
-// V7
+// V7: the leader must not take a copy of a running node for that node at a new address.
 func TestRunningCopyIsFenced(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	sameAddr := func(cfg *Config) { cfg.Addr = "host2" }
@@ -225,6 +225,7 @@ func TestForeignClusterIsRefused(t *testing.T) {
 	})
 }
 
+// The configured peers may be stale, and a peer may have more than one address.
 func TestDiscoveryTriesMemberAddresses(t *testing.T) {
 	withThree(t, func(t *testing.T, c *cluster) {
 		for i := range 3 {

@@ -109,7 +109,8 @@ func TestLedgerMoves(t *testing.T) {
 	}
 }
 
-// The target is frozen while the source's last manifest is on its way.
+// The target is frozen while the source's last manifest is on its way. The ledger's clock stands
+// still until the manifest arrives.
 func TestFrozenTargetProlongsNoDelay(t *testing.T) {
 	runTracked(t, func(s trackedStage) {
 		s.delay(3, time.Minute)

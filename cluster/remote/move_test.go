@@ -21,6 +21,7 @@ func (r *rig) propose(c metastore.Change) {
 	}))
 }
 
+// The feed that follows a finished or aborted move must not start from a stale cursor file.
 func TestMoveRepeatsNoRecord(t *testing.T) {
 	for _, aborted := range []bool{false, true} {
 		run(t, three, func(r *rig) {

@@ -42,7 +42,8 @@ import (
 // two minutes on two cores.
 const defaultSeeds = 250
 
-// budgetSeeds replaces defaultSeeds in a campaign with a budget. It is the range that shards divide.
+// budgetSeeds replaces defaultSeeds in a campaign with a budget. It is the range that shards
+// divide.
 const budgetSeeds = 1_000_000
 
 func main() { os.Exit(execute(os.Args[1:])) }

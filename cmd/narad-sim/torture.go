@@ -210,7 +210,8 @@ func releasedServer() (string, error) {
 	return path, nil
 }
 
-// verdict prints the results, writes the report, and returns the verdict. runErr is that of the run.
+// verdict prints the results, writes the report, and returns the verdict. runErr is that of the
+// run.
 func (f *tortureFlags) verdict(r *torture.Report, runErr error) (verdict, error) {
 	v := verdict{
 		what:   "torture",

@@ -66,6 +66,7 @@ func (c *processes) unready(n *testcluster.Node, reason string) {
 	})
 }
 
+// Raft's heartbeats do not touch the disk, so a leader with a hung one would stay the leader.
 func TestHungDiskFailsOnlyItsNode(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	t.Parallel()

@@ -56,6 +56,7 @@ func TestTopicRetryFlags(t *testing.T) {
 	require.Contains(t, info("plain"), "visibility 1m max in flight 1024 per partition backoff none")
 }
 
+// Otherwise a redrive could reorder the dead letters of a key.
 func TestNewDeadLetterTopicIsOrderedLikeItsSource(t *testing.T) {
 	s := served(t)
 	topic := func(args string) result { return narad("", append([]string{s, "topic"}, strings.Fields(args)...)...) }

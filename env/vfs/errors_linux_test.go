@@ -66,6 +66,7 @@ func losesPage(t *testing.T, d wornDir) (lost bool) {
 	return err == nil
 }
 
+// A direct read of a bad sector can report ENODATA instead of EIO.
 func TestStatusOfABadSectorCostsItsPage(t *testing.T) {
 	for _, status := range []syscall.Errno{
 		syscall.EIO, syscall.ENODATA, syscall.EILSEQ, syscall.EREMOTEIO, syscall.ETIMEDOUT,

@@ -124,6 +124,7 @@ func TestPassingErrorsDoNotAddUp(t *testing.T) {
 	})
 }
 
+// Checking the file for bad sectors at each retry would flood the disk with direct reads.
 func TestRetriesOfAFailingWriteShareTheirChecks(t *testing.T) {
 	onWornDisk(t, page, func(w *worn) {
 		callsOnOther := 0

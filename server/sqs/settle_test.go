@@ -13,7 +13,7 @@ import (
 	"narad/server/broker/auth"
 )
 
-// SQS-12
+// SQS-12: a receipt is signed, or a consumer could delete a message that it has only listed.
 func TestNameIsNoReceipt(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
 		r.create("q", nil)

@@ -16,7 +16,8 @@
 //
 //	test: ./sim/systemtest TestSystem
 //
-// A bug that no check catches yet has "expect: undetected". It is kept up to date but not run.
+// A bug that no check catches yet has "expect: undetected". It is kept up to date, and run
+// only with --undetected.
 //
 // [Mutant.Overlay] applies a patch to copies of the source files, which replace the originals
 // through "go build -overlay". Production code therefore never contains a switch for a bug. A hunk

@@ -86,7 +86,7 @@ func ReadTree(root string) (*Tree, error) {
 
 // Refresh returns m adapted to the tree, or m itself if it is current. It follows moved files and
 // tests, reworded comments and strings, and identifiers that were renamed within a hunk. It fails
-// if the code has changed shape; such a patch must be rewritten by hand.
+// if the code has changed shape; such a patch must be rewritten manually.
 //
 // An identifier that occurs only in added lines is not renamed, so check the result with
 // [Mutant.Compile].

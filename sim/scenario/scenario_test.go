@@ -113,6 +113,7 @@ func TestWords(t *testing.T) {
 	}
 }
 
+// An attach makes the child tracked in the metastore, which a single engine does not watch.
 func TestAttachedChildIsTracked(t *testing.T) {
 	const text = "topic t --tracked; topic c --parent t; produce t a; consume c; nack a --delay 1s; expect ok"
 	require.Empty(t, findings(t, text, 1))

@@ -10,5 +10,6 @@
 //
 // The clients are those of package traffic, and the history that they record is their judge. This
 // package injects the faults and declares them. It also checks what only the owner of the processes
-// knows: their exit statuses, their logs, and whether a request may fail at that moment (status.go).
+// knows: their exit statuses, their logs, and whether a request may fail at that moment
+// (status.go).
 package torture

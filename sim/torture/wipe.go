@@ -192,8 +192,8 @@ func (c *clusterRun) awaitHealth() error {
 	return err
 }
 
-// withThreeCopies returns what a fault means for replicated topics. Clients do not know the leaders,
-// so it applies to all partitions.
+// withThreeCopies returns what a fault means for replicated topics. Clients do not know the
+// leaders, so it applies to all partitions.
 func (c *clusterRun) withThreeCopies(f history.Fault) []history.Fault {
 	switch {
 	case f.Kind == history.Move: // see handovers

@@ -22,7 +22,8 @@ type Message struct {
 
 	Accepted int // its produces that got a 202
 	Repeats  int // its produces that may have been stored, beyond the first
-	// Resent and AcceptedAt are when the first produce that got a 202 was sent, and when it returned.
+	// Resent and AcceptedAt are when the first produce that got a 202 was sent, and when it
+	// returned.
 	Resent, AcceptedAt time.Duration
 
 	MayBeAcked bool // anywhere

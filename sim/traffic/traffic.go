@@ -21,7 +21,8 @@ type Config struct {
 	RetryBackoff time.Duration
 	// Producers pause while more than Backlog messages are unacked. 0 is no limit.
 	Backlog int
-	// One in Poison messages fails at every delivery, if its topic has a dead-letter topic. 0: none.
+	// One in Poison messages fails at every delivery, if its topic has a dead-letter topic. 0:
+	// none.
 	Poison int
 	// Prompt makes consumers ack every other message at once, and producers wait for every outcome.
 	Prompt bool
@@ -156,7 +157,8 @@ func (t *Traffic) Drain(untilEmpty func() error) error {
 }
 
 // AwaitQuiet waits during a Drain until each topic has been found empty, at a time when no topic
-// had delivered anything for the given duration. Consumes that fail prove nothing, and do not count.
+// had delivered anything for the given duration. Consumes that fail prove nothing, and do not
+// count.
 func (t *Traffic) AwaitQuiet(quiet, timeout time.Duration) error {
 	for start := t.Now(); ; time.Sleep(100 * time.Millisecond) {
 		t.mu.Lock()

@@ -402,7 +402,7 @@ func (r *restoreRun) recover() {
 		return
 	}
 	if all := together && len(backup) == len(r.nodes); !all && r.undoesReplicatedPurge(chosen.state) {
-		// This case can require narad salvage; see "Known gaps" in docs/internals/bugs.md.
+		// This case can require narad salvage; see "Known gaps" in docs/reference/delivery.md.
 		return
 	}
 	from[chosen.node] = chosen
@@ -434,7 +434,7 @@ func (r *restoreRun) recoverAt(first *node, state *metastore.State, from map[*no
 	nowMs := first.m.Wall().UnixMilli()
 	// If a replicated topic is recovered from backups twice, only the wall clock tells which
 	// recovery is the later one, so the clock must have advanced. "Known gaps" in
-	// docs/internals/bugs.md describes what happens if it has not.
+	// docs/reference/delivery.md describes what happens if it has not.
 	r.strandedMs = max(nowMs, r.strandedMs+time.Second.Milliseconds())
 	r.history.look() // as in rewind
 	r.quorum.Recover(first.m, state.Recovered(nowMs).StrandGroups(r.strandedMs))

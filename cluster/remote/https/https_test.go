@@ -17,6 +17,7 @@ import (
 	"narad/internal/metastore"
 )
 
+// Wildcards must be matched against the parsed host, or an IPv6 zone can pass for an allowed one.
 func TestURLs(t *testing.T) {
 	open := Policy{Ports: []string{"443"}, Addresses: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}}
 	for _, good := range []string{"a.example", "a.example:443/narad/", "10.1.2.3", "203.0.113.1"} {

@@ -238,6 +238,8 @@ func (r *rig) stress() []callOutcome {
 	return outcomes
 }
 
+// The first frame of a broken session can arrive after that of its successor, so sessions must be
+// ordered by the time of their accept.
 func TestOutcomesAreAccurateUnderStress(t *testing.T) {
 	seen := map[string]bool{}
 	judge := func(r *rig) {

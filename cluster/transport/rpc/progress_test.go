@@ -36,6 +36,8 @@ func (r *rig) awaitAll(calls ...*Pending) {
 	callers.Wait()
 }
 
+// On a slow link, a budget that covered the transfer would make every large consume return nothing,
+// after it had sent its messages in vain.
 func TestRepliesOutlastTheirBudget(t *testing.T) {
 	for size, calls := range map[int]int{2 << 20: 4, readBuffer / 2: 400} {
 		onNarrowLink(t, func(r *rig) {

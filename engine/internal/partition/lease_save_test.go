@@ -30,7 +30,8 @@ func (l *lab) beginAck(d *engine.Delivery) (r private.Result) {
 	return r
 }
 
-// SQS-16
+// SQS-16: if a lease were saved and its ack were not, a failover would block its key for a whole
+// lease.
 func TestChangeToStoredLeaseOutlastsPowerLoss(t *testing.T) {
 	apply := func(a private.Action) func(*lab, *engine.Delivery) {
 		return func(l *lab, d *engine.Delivery) { l.apply(d, a) }

@@ -1228,6 +1228,7 @@ func (n *peer) corrupt(topic string) {
 	n.up()
 }
 
+// Otherwise a recovery could choose the corrupt copy as the founder, and discard the intact ones.
 func TestVerifyFindsCorruptionInASealedSegment(t *testing.T) {
 	inTrio(t, engine.Options{SegmentBytes: 4096}, func(c *trio) {
 		c.topic(engine.TopicSpec{Name: "t"})
@@ -1574,6 +1575,7 @@ func TestProbeLeavesAPartitionOpen(t *testing.T) {
 	})
 }
 
+// The loss would otherwise show only when the run's messages are due.
 func TestReplicaWithoutARunDoesNotLead(t *testing.T) {
 	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
 		files := []string{path.Base(c.withRuns(time.Hour))}
@@ -1693,7 +1695,7 @@ func (n *peer) requireFilled(files []string) {
 	n.remove(files) // which requires that they exist
 }
 
-// REP-04, REP-07
+// REP-04, REP-07: a partition need not have either file, so only its used mark shows their loss.
 func TestReplicaWithoutItsLedgerOrCursorsDoesNotLead(t *testing.T) {
 	for name, files := range progressLosses {
 		t.Run(name, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"narad/env"
 )
 
+// For a moment, a limited topic can have other partitions but not partition 0, its grantor's.
 func TestSingleNodeSendsNoReport(t *testing.T) {
 	host := &modelNode{model: newModel(t, 1, routing.TopicLimits{}, 1)}
 	l := NewLimiter(host, false)

@@ -113,8 +113,9 @@ server, server/sqs, sim, sim/model < sim/fronts # it translates calls, whichever
 sim/quorum, sim/scenario, sim/check, sim/shrink, sim/fronts < sim/workload # production never imports workloads
 engine, sim/model, sim/recorder < fuzz/internal/realfs # it runs engines on real files, without workloads
 NONE < sim/faultdisk, internal/testutil/testcluster # they work with any process
-client, sim/history, sim/faultdisk, internal/testutil/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
-client, cluster/health, sim/history < sim/live # it knows only what a client is told
+client, sim/history < sim/traffic # it records only what a client is told
+sim/traffic, sim/faultdisk, internal/testutil/testcluster < sim/torture # it treats the server as a black box
+sim/traffic, cluster/health < sim/live # it knows only what a client is told
 sim/disk, sim/faultdisk < sim/crash # it treats the program under test as a black box
 client < sim/crash/serve # it treats the server as a black box
 client < deploy/test/app # it is an application
