@@ -32,7 +32,8 @@ func TestTortureIsRepeatedWithItsFlags(t *testing.T) {
 	given := []string{"-visibility", "5s", "-binary", "my narad", "-seed", "9", "-dir", "used"}
 	require.NoError(t, parseInto(&f, given))
 	require.ElementsMatch(t, []string{"--visibility=5s", "--binary='my narad'", "--seed=9"}, f.again)
-	require.Contains(t, f.verdict(nil, os.ErrClosed).next, " --visibility=5s ")
+	v, _ := f.verdict(nil, os.ErrClosed)
+	require.Contains(t, v.next, " --visibility=5s ")
 }
 
 func TestTortureWithoutGoUsesTheReleasedServer(t *testing.T) {
