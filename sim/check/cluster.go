@@ -1,7 +1,6 @@
 package check
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -151,7 +150,7 @@ func (c *Nodes) Goal(name string) { c.all[0].Goal(name) }
 func (n *Node) Destroy() {
 	n.destroyed = true
 	for _, p := range n.order {
-		p.endHistory(n.now())
+		p.ended = true
 	}
 }
 
@@ -222,7 +221,7 @@ func (c *Nodes) Committed(before, after *metastore.State) {
 	}
 }
 
-// Pending describes the work remaining until every accepted message is acked, or returns "".
+// Pending describes the work that the nodes have left, or returns "".
 func (c *Nodes) Pending() string {
 	var left []string
 	for _, n := range c.all {
@@ -239,7 +238,7 @@ func (c *Nodes) Pending() string {
 		}
 	}
 	if len(left) == 0 {
-		return cmp.Or(c.lost(), c.unfilled())
+		return c.unfilled()
 	}
 	return strings.Join(left, "; ")
 }

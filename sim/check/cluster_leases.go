@@ -36,8 +36,7 @@ type grant struct {
 // returned that lease to a client, or a fault must explain its loss between the nodes (INV-18,
 // CON-38, CON-46). A lagging replica of the metastore is no such fault.
 func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Ending) {
-	history := p.copyOf(l.Offset)
-	last := history.grant
+	last := p.grants[l.Offset]
 	lost := why == model.Expired && last != nil && !last.returned
 	if lost && !c.Waive(LostLease, c.causeExcept(ReplicaLag, last.at, last.path...)) {
 		n.failPart(p, model.Violate("INV-18",
@@ -45,11 +44,11 @@ func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Endin
 			model.Offset(l.Offset), time.Duration(last.at)))
 	}
 
-	history.grant = &grant{node: n, run: n.run, p: p, at: c.now()}
+	g := &grant{node: n, run: n.run, p: p, at: c.now()}
 	if peer, forwarded := n.consuming[n.World.Current().ID()]; forwarded {
-		history.grant.path = []*Node{n, c.named(peer)}
+		g.path = []*Node{n, c.named(peer)}
 	}
-	c.leases[l.Nonce] = history.grant
+	p.grants[l.Offset], c.leases[l.Nonce] = g, g
 }
 
 // givenBack reports whether a lease was released by a node, and if so records that. The owner sees

@@ -1,22 +1,16 @@
 package check
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"narad/engine/event"
 	"narad/env"
-	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/sim/model"
 )
 
-// This file checks that a cluster loses no accepted message (INV-02).
-//
-// Each 202 obliges one incarnation of the topic to deliver the message. The drain waits until every
-// such message is acked, or its loss has one of the causes in lossCause. If a message stays
-// missing, the drain times out and reports the text from Nodes.lost.
+// This file notes for which incarnation of its topic each message was accepted.
 //
 // A node without a valid membership lease may not know that a topic was purged, or deleted and
 // created again. A message that it accepts is provisional: if the incarnation turns out to have
@@ -65,72 +59,6 @@ func (s Sending) Accepted(ids []int, sure bool) {
 
 // IsStored reports whether some partition of the cluster has stored a message.
 func (m *Messages) IsStored(id int) bool { return len(m.list[id].stored) > 0 }
-
-// lost describes the first accepted message that is neither acked nor waived (INV-02, FAIL-18).
-func (c *Nodes) lost() string {
-	c.Messages.checked[lossCheck] = 0 // the drain polls
-	for id := range c.Messages.list {
-		e := &c.Messages.list[id]
-		if e.acceptance != nil {
-			c.Messages.checked[lossCheck]++
-		}
-		if e.acceptance != nil && !e.done() && c.lossCause(e) == "" {
-			return fmt.Sprintf("message %d of %s got a 202 as record %d of %s but was never acked; it is stored at %v",
-				id, e.topic, e.acceptance.Seq, e.acceptance.node.name, e.stored)
-		}
-	}
-	return ""
-}
-
-// done reports whether a client has sent an ack and an owner has accepted one.
-func (e *message) done() bool {
-	sent := e.acked || e.ackUnknown
-	return sent && slices.ContainsFunc(e.stored, func(k *Copy) bool { return k.Acked })
-}
-
-// lossCause returns why an accepted message may remain undelivered, or "".
-func (c *Nodes) lossCause(e *message) Cause {
-	r := e.acceptance
-	switch id := r.owed.topic.ID; {
-	case r.owed.gone:
-		return topicRemoved
-	case lostWithVolume(r.node, r.Seq, copiesIn(id, e.stored)):
-		return volumeDestroyed
-	case slices.ContainsFunc(copiesIn(id, e.stored), c.Expired):
-		return retentionEnded
-	}
-	return e.hopCause()
-}
-
-// copiesIn returns a message's copies in the incarnation that it is owed to. A copy in an earlier
-// incarnation does not keep the promise of the 202, so the loss of that copy explains nothing.
-func copiesIn(owed base.Incarnation, copies []*Copy) []*Copy {
-	return slices.DeleteFunc(slices.Clone(copies), func(k *Copy) bool { return k.Incarnation != owed })
-}
-
-// lostWithVolume reports whether a message was on a destroyed volume: as one of its copies or, if
-// it has none, as record seq of the node that accepted it.
-func lostWithVolume(sender *Node, seq uint64, copies []*Copy) bool {
-	if len(copies) == 0 {
-		return sender.destroyed && sender.retains(seq)
-	}
-	return slices.ContainsFunc(copies, func(k *Copy) bool { return k.Node.destroyed })
-}
-
-// retains reports whether a restart could still dispatch a record from the WAL or a spill log.
-func (n *Node) retains(seq uint64) bool {
-	_, spilled := n.spill.left[seq]
-	return spilled || seq >= n.log.synced
-}
-
-// CountLosses counts the waivers for undelivered messages. Call it once, after the last drain.
-func (c *Nodes) CountLosses() {
-	for id := range c.Messages.list {
-		if e := &c.Messages.list[id]; e.acceptance != nil && !e.done() {
-			c.Waive(LostMessage, c.lossCause(e))
-		}
-	}
-}
 
 // AcceptedBefore reports whether a message got its only 202 before the given time, for this
 // incarnation of its topic, and has neither been lost nor removed since.

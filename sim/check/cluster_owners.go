@@ -137,7 +137,7 @@ func (n *Node) resumed(p *partition, epoch uint64) {
 func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) *partition {
 	old.left = true
 	old.flipped = end == metastore.NoEnd
-	old.endHistory(int64(c.now()))
+	old.ended = true
 
 	end = min(end, int64(len(old.records)))
 	successor := newPart(old.key, old.topic)

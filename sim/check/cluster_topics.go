@@ -77,7 +77,7 @@ func (c *Nodes) end(key topicKey) {
 	for _, n := range c.all {
 		for _, p := range n.order {
 			if p.is(key) {
-				p.endHistory(n.now())
+				p.ended = true
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
+	"narad/inflight"
 	"narad/internal/base"
 	"narad/sim/model"
 )
@@ -299,5 +300,12 @@ func (n *Node) safeAtCrash(p *partition, power bool) {
 	s.durableSafe = append(s.durableSafe, span{int64(n.booted), safe})
 	if !power && !s.failures.cache {
 		s.cachedSafe = append(s.cachedSafe, span{int64(n.booted), t.lastStart})
+	}
+}
+
+// AckReturned records that a successful ack returned. Call it from the node's process.
+func (n *Node) AckReturned(topic string, h inflight.Handle) {
+	if p, alive := n.leaseOf(topic, h); alive {
+		p.model.Returned(h.Offset, n.now())
 	}
 }

@@ -85,12 +85,10 @@ func (p *partition) recoveredGarbage(next int64) {
 // corruptSkipped checks that a skipped record really was corrupt. A record that a retry could read,
 // or that merely lies next to the corruption, must not be skipped (LOG-12, LOG-13).
 func (n *Node) corruptSkipped(p *partition, v event.CorruptSkipped) {
-	id, rotten := p.rotten[v.Offset]
+	_, rotten := p.rotten[v.Offset]
 	switch {
 	case rotten:
-		n.Messages.list[id].corrupt = true
 		n.Corrupt++
-		n.Waive(LostMessage, bitRot)
 	case p.garbage[v.Offset]:
 		n.Goal("garbage from an unconfirmed commit was skipped")
 	default:
@@ -104,9 +102,6 @@ func (n *Node) corruptSkipped(p *partition, v event.CorruptSkipped) {
 		n.Goal("S-26 head")
 	} else {
 		n.Goal("S-26 middle")
-	}
-	if lease, ok := p.model.Lease(v.Offset); ok {
-		n.instantOp(p, v.Offset, model.OpRelease, lease.Nonce)
 	}
 	delete(p.undelivered, v.Offset)
 	n.failPart(p, p.model.Skip(v.Offset, v.Committed))

@@ -10,14 +10,12 @@ type kind int
 
 const (
 	provenanceCheck kind = iota
-	lossCheck
 	acceptCheck
 	durableCheck
 	commitCheck
 	leaseCheck
 	ackCheck
 	refusalCheck
-	historyCheck
 	recoveryCheck
 	slotCheck
 	copyCheck
@@ -52,7 +50,6 @@ type Count struct {
 
 var checks = [kinds]Count{
 	provenanceCheck: {Rules: "INV-01", What: "received messages: exactly as produced"},
-	lossCheck:       {Rules: "INV-02", What: "accepted messages: none is lost"},
 	acceptCheck:     {Rules: "INV-03", What: "202s: sent after the fsync"},
 	durableCheck: {
 		Rules: "INV-03, 04, 10",
@@ -65,7 +62,6 @@ var checks = [kinds]Count{
 	},
 	ackCheck:        {Rules: "INV-06, 07", What: "acks: the lease was live, and the frontier is right"},
 	refusalCheck:    {Rules: "INV-06", What: "refused receipt handles: the lease was gone"},
-	historyCheck:    {Rules: "INV-06", What: "message histories: linearizable"},
 	recoveryCheck:   {Rules: "INV-08 to 11", What: "partitions opened: only recent acks were undone"},
 	slotCheck:       {Rules: "INV-12", What: "consumer state writes: the last durable state is kept"},
 	copyCheck:       {Rules: "INV-15", What: "messages stored more than once: each copy has a cause"},

@@ -7,9 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/anishathalye/porcupine"
-
-	"narad/engine"
 	"narad/sim/model"
 )
 
@@ -64,30 +61,3 @@ func stateText(s *model.Snapshot) string {
 
 // Name returns the name of the node.
 func (n *Node) Name() string { return n.name }
-
-// drawBudget bounds the linearization search for a visualization.
-const drawBudget = time.Second
-
-// DrawCopy writes porcupine's visualization of one stored copy's history. It returns false if there
-// is none.
-func (n *Node) DrawCopy(w io.Writer, key engine.Key, offset int64) bool {
-	p := n.parts[key]
-	if p == nil || p.copies[offset] == nil {
-		return false
-	}
-	ops := model.Operations(p.copies[offset].ops)
-	short := map[int64]int64{} // nonces are too long to display, so renumber them
-	for i := range ops {
-		in := ops[i].Input.(model.CopyInput)
-		if short[in.Nonce] == 0 {
-			short[in.Nonce] = int64(len(short) + 1)
-		}
-		in.Nonce = short[in.Nonce]
-		ops[i].Input = in
-		// An operation that never returned would stretch the timeline.
-		ops[i].Return = min(ops[i].Return, n.now()+1)
-	}
-	spec := model.Copy()
-	_, info := porcupine.CheckOperationsVerbose(spec, ops, drawBudget)
-	return porcupine.Visualize(spec, info, w) == nil
-}

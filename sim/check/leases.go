@@ -10,7 +10,6 @@ import (
 	"narad/engine/ledger"
 	"narad/engine/private"
 	"narad/env"
-	"narad/inflight"
 	"narad/internal/base"
 	"narad/sim/model"
 )
@@ -62,17 +61,6 @@ func (n *Node) leaseConfirmed(p *partition, t *terms) {
 	}
 }
 
-// prolong notes in a message's history that its lease may last for length from the true time now.
-func (p *partition) prolong(l inflight.Lease, now int64, length time.Duration) {
-	_, end := leaseEnd(now, now, length)
-	ops := p.copyOf(l.Offset).ops
-	for i := range ops {
-		if ops[i].Nonce == int64(l.Nonce) {
-			ops[i].ExpiryHigh = max(ops[i].ExpiryHigh, end)
-		}
-	}
-}
-
 // interrupt notes that a lease cannot be acked for a while, because of a stop or a move. If it
 // expires without being confirmed again, that does not count as a failure of its message.
 func (t *terms) interrupt() { t.interrupted, t.confirmed = true, false }
@@ -109,10 +97,10 @@ func (n *Node) checkOwed(p *partition, s ledger.State) {
 	p.owed = nil
 }
 
-// leaseResumed checks a lease that a new ledger has resumed, and carries the lease's history over.
+// leaseResumed checks a lease that a new ledger has resumed.
 // Package history checks, from what clients saw, that a lease holds until its end.
 func (n *Node) leaseResumed(p *partition, v event.LeaseResumed) {
-	l, nonce, now := v.Lease, int64(v.Lease.Nonce), n.now()
+	l, nonce := v.Lease, int64(v.Lease.Nonce)
 	t := n.Messages.terms[l.Nonce]
 	if t == nil || t.offset != l.Offset || t.embedded {
 		n.failPart(p, model.Violate("RTY-17",
@@ -128,19 +116,6 @@ func (n *Node) leaseResumed(p *partition, v event.LeaseResumed) {
 	t.resumed = true
 	t.began = l.Expiry.Add(-t.length)
 
-	c := p.copyOf(l.Offset)
-	if t.at != p { // a call without a response may yet arrive at the new owner
-		for _, op := range t.at.copyOf(l.Offset).ops {
-			if op.Nonce == nonce && op.Output == model.Unknown {
-				c.ops = append(c.ops, op)
-			}
-		}
-	}
-	t.at = p
-	c.served = true
-	in := model.CopyInput{Op: model.OpReserve, Nonce: nonce, Call: now, Ret: now}
-	in.ExpiryLow, in.ExpiryHigh = leaseEnd(now, now, l.Expiry.Sub(v.At))
-	c.add(0, in, model.OK)
 	if n.cluster != nil {
 		g := n.cluster.leases[l.Nonce]
 		g.node, g.run, g.p = n, n.run, p

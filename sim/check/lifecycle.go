@@ -114,7 +114,7 @@ func (n *Node) addPart(p *partition) {
 	n.cycle.all[incKey{p.key, p.topic.ID}] = p
 	n.order = append(n.order, p)
 	if n.isGone(topicKey{p.key.Topic, p.topic.ID}) { // a replica is lagging
-		p.endHistory(n.now())
+		p.ended = true
 	}
 	old := n.parts[p.key]
 	p.succeeds = old != nil
@@ -383,11 +383,10 @@ func (n *Node) topicGone(key topicKey) {
 	s := n.cycle.known[key]
 	s.gone = true
 	s.goneAt = n.now()
-	n.Messages.topicGone(n.name, key.name, n.now())
 	for _, p := range n.order {
 		if p.is(key) {
 			p.gone = true
-			p.endHistory(n.now())
+			p.ended = true
 		}
 	}
 }
@@ -449,8 +448,6 @@ func (n *Node) dropPart(p *partition) {
 		return
 	}
 	p.dropped = true
-	// Until now, a produce that had already looked up the old topic could be accepted for it.
-	n.Messages.topicGone(n.name, p.key.Topic, n.now())
 	p.model.Drop()
 	clear(p.undelivered)
 	if next := n.cycle.next[p.key]; next != nil && n.parts[p.key] == p {
@@ -509,7 +506,6 @@ func (n *Node) tableDropped(v event.LeaseTableDropped) {
 		n.idled = v.Key
 		p.idling = true
 		n.failPart(p, p.model.Idle())
-		n.crashCopiesOf(p)
 	case v.Why == event.DropLeft && p.left:
 		p.model.Drop()
 		clear(p.undelivered)
@@ -535,8 +531,6 @@ func (n *Node) renamedAway(p *partition) bool {
 	}
 	return p.gone && n.WaiveDiskError(FailedQuarantine, syscall.EIO)
 }
-
-func (n *Node) crashCopiesOf(p *partition) { p.crashCopies(n.now()) }
 
 // seeded returns the partition whose lease table has just been opened. It checks that the table
 // belongs to the incarnation that the key refers to, and that this was not dropped (COM-50,

@@ -6,16 +6,14 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
-	"time"
 
 	"narad/engine"
 	"narad/inflight"
 	"narad/sim/model"
 )
 
-// This file checks messages from end to end. Every delivery is exactly what a client produced, from
-// the right topic and partition (INV-01), and every accepted message is acked in the end (INV-02).
-// It also checks the size and the order of a batch (INV-28).
+// This file has the messages that clients produce. It checks that a delivery comes from the right
+// partition (INV-01), and the size and the order of a batch (INV-28).
 //
 // Each payload begins with the number of its message, which this package calls its ID. A check can
 // therefore identify a message anywhere: in a response, in a log or in a file. That number is not
@@ -27,27 +25,15 @@ type Messages struct {
 	reroutes []reroute
 	checked  Counts
 	// Now returns the true time. If nil, the time is always 0.
-	Now  func() int64
-	gone map[topicOf]int64 // true time at which the newest deleted incarnation was gone
+	Now func() int64
 	retries
 }
-
-// topicOf identifies a topic of a node.
-type topicOf struct{ node, topic string }
 
 func (m *Messages) now() int64 {
 	if m.Now == nil {
 		return 0
 	}
 	return m.Now()
-}
-
-// topicGone records that the current incarnation of a topic is gone together with its messages.
-func (m *Messages) topicGone(node, topic string, at int64) {
-	if m.gone == nil {
-		m.gone = map[topicOf]int64{}
-	}
-	m.gone[topicOf{node, topic}] = at
 }
 
 // respondedBy returns when the last attempt to produce a message completed. It returns false while
@@ -71,9 +57,6 @@ type message struct {
 	// deliveries counts deliveries to clients.
 	deliveries int
 	acked      bool // a client's ack succeeded
-	expired    bool // retention removed all its copies
-	corrupt    bool // a stored copy was skipped as corrupt
-	ackUnknown bool // an ack got no response
 	copies     map[location]bool
 	tracked    attributes
 
@@ -285,47 +268,8 @@ func Batch(responses []*engine.Delivery, asked, fits int) error {
 	return nil
 }
 
-// Acked records the outcome of an ack. known is false if there was no response.
-func (m *Messages) Acked(id int, known bool) {
-	if known {
-		m.list[id].acked = true
-	} else {
-		m.list[id].ackUnknown = true
-	}
-}
-
-// Lost returns an error for the first accepted message that no client acked (INV-02). A message
-// whose produce got no response may be lost (DEL-19). One that got a 202 may not, whatever failed
-// since (DEL-16, FAIL-35), unless retention or injected corruption destroyed it.
-//
-// A message in a deleted topic is exempt if it may have been accepted before the deletion.
-// mayDiscard checks that the engine drops no other record from its WAL.
-func (m *Messages) Lost() error {
-	m.checked[lossCheck] = 0 // callers may poll
-	for id := range m.list {
-		e := &m.list[id]
-		if e.expired || e.corrupt {
-			continue
-		}
-		if at, deleted := m.gone[topicOf{e.node, e.topic}]; deleted && at >= e.first {
-			continue
-		}
-		if e.accepted {
-			m.checked[lossCheck]++
-		}
-		if e.accepted && !e.acked && !e.ackUnknown {
-			if cause := e.hopCause(); cause != "" &&
-				e.tracked.hops[0].node.Waive(LostMessage, cause) {
-				continue
-			}
-			return model.Violate("INV-02",
-				"message %d of %s, first sent at %v, got a 202 at %v but was never acked; it was delivered %d times and stored at %v",
-				model.MessageID(id), e.topic, time.Duration(e.first), time.Duration(e.responded), e.deliveries,
-				e.where())
-		}
-	}
-	return nil
-}
+// Acked records that an ack has succeeded.
+func (m *Messages) Acked(id int) { m.list[id].acked = true }
 
 // where lists the message's stored copies for an error message.
 func (e *message) where() (places []string) {

@@ -284,7 +284,6 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 		n.safeAtCrash(p, power)
 		p.model.Crash(power)
 		p.waiveForwards(Down)
-		p.crashCopies(n.now())
 	}
 	n.endGone()
 	n.cluster.crashed(n)
@@ -310,7 +309,6 @@ func (n *Node) Stopped() {
 		p.journal.inherited = false
 		n.Messages.oweLeases(p)
 		p.model.Stop()
-		p.crashCopies(n.now()) // a stop forgets leases too, unless they are resumed (REC-08)
 	}
 	n.endGone()
 	n.endRetention(n.run-1, true)

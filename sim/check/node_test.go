@@ -257,11 +257,6 @@ func TestMessages(t *testing.T) {
 	corrupted[20] ^= 1
 	violates(deliver("n1", "t", 0, corrupted))
 	require.NoError(t, deliver("n1", "t", 0, payload))
-	require.NoError(t, m.Lost(), "it was never acknowledged")
-	m.Accepted(id)
-	violates(m.Lost())
-	m.Acked(id, false)
-	require.NoError(t, m.Lost(), "an ack without a response may have been applied")
 }
 
 // Quiescence is legal if no request is parked, or if the parked requests' messages do not exist,

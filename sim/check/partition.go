@@ -28,8 +28,7 @@ type partition struct {
 	topic   metastore.Topic
 	refused bool // the engine could not serve it at the last attempt; it will retry soon
 	model   *model.Partition
-	copies  map[int64]*copyHistory
-	order   []*copyHistory // by first operation
+	grants  map[int64]*grant // the newest lease of each offset, in a cluster
 	slots   slotShadow
 	handed  orderShadow
 	ownership
@@ -73,7 +72,7 @@ type partition struct {
 	reopened int64
 
 	gone     bool           // its incarnation is durably removed
-	judgedTo int64          // true time of its removal or move, which ends its histories; or 0
+	ended    bool           // it was removed or has moved, though the node may not know yet
 	succeeds bool           // it has a predecessor of the same name, whose last commit may be reported late
 	dropped  bool           // the engine has discarded its in-memory state
 	stranded bool           // the committer has abandoned it
@@ -85,7 +84,7 @@ func newPart(key engine.Key, t metastore.Topic) *partition {
 		key:         key,
 		topic:       t,
 		model:       model.NewPartition(time.Duration(t.VisibilityMs) * time.Millisecond),
-		copies:      map[int64]*copyHistory{},
+		grants:      map[int64]*grant{},
 		slots:       newSlotShadow(),
 		undelivered: map[int64]int64{},
 		stored:      newStorage(),
@@ -279,7 +278,6 @@ func (n *Node) leased(p *partition, v event.Leased) {
 		n.servedBy(p, why, v.Lease.Offset)
 	}
 	p.freedByAck = false
-	n.reserveOp(p, v)
 	if n.cluster != nil {
 		n.cluster.granted(n, p, v.Lease, why)
 	}
@@ -329,9 +327,6 @@ func (n *Node) leaseEnded(p *partition, v event.LeaseEnded) {
 		n.nacked(p, v)
 	}
 	n.failPart(p, p.model.End(v.Offset, int64(v.Nonce), int64(v.At), how))
-	if how == model.GivenBack {
-		n.instantOp(p, v.Offset, model.OpRelease, int64(v.Nonce))
-	}
 }
 
 // refused checks that a handle that the engine refused names no live lease.

@@ -42,7 +42,7 @@ func (n *Node) waiveReplay(f Floor) bool {
 	if f.p == nil {
 		return true // the partition did not exist, and so had promised nothing
 	}
-	same := f.p.judgedTo == 0 && n.parts[f.p.key] == f.p && !n.changing(f.p.key.Topic)
+	same := !f.p.ended && n.parts[f.p.key] == f.p && !n.changing(f.p.key.Topic)
 	return n.Waive(UncheckedReplay, cmp.Or(
 		Move.If(f.p.left && !same),
 		topicRemoved.If(!same)))

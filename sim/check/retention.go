@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/segment"
 	"narad/sim/model"
@@ -86,21 +85,17 @@ type jump struct {
 
 // retention tracks the clocks and messages that a node's age checks need.
 type retention struct {
-	wall     int64                 // the wall clock's offset when the run began to serve
-	forward  int64                 // sum of the jumps by which the wall clock was set forward
-	backward int64                 // and of those by which it was set back
-	down     int64                 // total time without a serving process
-	downFrom int64                 // true time at which the current downtime began
-	accepted []uint64              // sequence numbers accepted in this run, in order
-	sent     map[uint64]int        // message IDs that got a 202, by sequence number
-	copies   map[uint64][]location // where each record was stored
+	wall     int64 // the wall clock's offset when the run began to serve
+	forward  int64 // sum of the jumps by which the wall clock was set forward
+	backward int64 // and of those by which it was set back
+	down     int64 // total time without a serving process
+	downFrom int64 // true time at which the current downtime began
 }
 
 // RetentionStats counts the effects of retention.
 type RetentionStats struct {
 	Segments, Records int64
 	Jumps             int
-	Messages          int // accepted messages that were never acked
 }
 
 // wallOffset returns the difference between the machine's wall clock and true time, in nanoseconds.
@@ -120,35 +115,12 @@ func (n *Node) keeps(key engine.Key) *partition {
 	return nil
 }
 
-// keptAt records where a record is stored.
-func (n *Node) keptAt(key engine.Key, seq uint64, offset int64) {
-	p := n.keeps(key)
-	if p == nil {
-		return
-	}
-	if n.age.copies == nil {
-		n.age.copies = map[uint64][]location{}
-	}
-	if at := (location{p, offset}); !slices.Contains(n.age.copies[seq], at) {
-		n.age.copies[seq] = append(n.age.copies[seq], at)
-	}
-}
-
 // seeRetention handles the events that matter for retention.
 func (n *Node) seeRetention(v engine.Event) {
 	switch v := v.(type) {
 	case event.Opened:
 		n.age.wall = n.wallOffset()
-		n.age.accepted = n.age.accepted[:0]
 		n.age.down += n.now() - n.age.downFrom
-	case event.Accepted:
-		if n.keeps(v.Key) != nil {
-			n.age.accepted = append(n.age.accepted, v.Seq)
-		}
-	case dispatch.Dispatched:
-		n.keptAt(v.Key, v.Seq, v.Offset)
-	case dispatch.Recognised:
-		n.keptAt(v.Key, v.Seq, v.Offset)
 	case event.Log:
 		p := n.parts[v.Key]
 		shrinks := p != nil && (p.topic.RetentionMs > 0 || p.topic.DeleteAcked)
@@ -369,7 +341,6 @@ func (n *Node) jumped(p *partition, v event.FrontierJumped) {
 	dropped, err := p.model.Jump(v.From, v.Oldest)
 	n.failPart(p, err)
 	for _, d := range dropped {
-		n.instantOp(p, d.Offset, model.OpRelease, d.Nonce)
 		delete(p.undelivered, d.Offset)
 	}
 	p.ages.jumps = append(p.ages.jumps, jump{to: v.Oldest - 1, at: n.now(), run: n.run})
@@ -421,32 +392,6 @@ func (n *Node) AcceptedAs(topic string, ids []int) {
 		n.checkRoundRobin(n.accepted[newest:], ids)
 	}
 	n.accepted = n.accepted[:0]
-	if n.keeps(engine.Key{Topic: topic}) == nil || len(n.age.accepted) < len(ids) {
-		return
-	}
-	if n.age.sent == nil {
-		n.age.sent = map[uint64]int{}
-	}
-	for i, seq := range n.age.accepted[len(n.age.accepted)-len(ids):] {
-		n.age.sent[seq] = ids[i]
-	}
-}
-
-// Expire waives the loss of messages whose copies were all removed by retention, according to
-// its events (RET-07, FAIL-32).
-func (n *Node) Expire() {
-	for seq, id := range n.age.sent { // order-free: each message is independent
-		copies := n.age.copies[seq]
-		left := len(copies) == 0
-		for _, c := range copies {
-			left = left || c.offset >= c.p.ages.low
-		}
-		if e := &n.Messages.list[id]; !left && !e.acked && !e.expired {
-			e.expired = true
-			n.Removed.Messages++
-			n.Waive(LostMessage, retentionEnded)
-		}
-	}
 }
 
 // Low returns a partition's last reported start offset.

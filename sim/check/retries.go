@@ -123,11 +123,10 @@ type terms struct {
 	began       env.Instant   // on its owner's clock
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
-	restarted   bool       // its owner has given it its length anew
-	kept        bool       // a node may ask for that restart, although no consumer has the lease
-	resumed     bool       // another ledger has taken it over, on another clock
-	embedded    bool       // its consumer is in its owner's process
-	at          *partition // the partition that had it last
+	restarted   bool // its owner has given it its length anew
+	kept        bool // a node may ask for that restart, although no consumer has the lease
+	resumed     bool // another ledger has taken it over, on another clock
+	embedded    bool // its consumer is in its owner's process
 	offset      int64
 	// viaClosing is set if via had stopped accepting requests when the consumer got the message.
 	viaClosing bool
@@ -507,33 +506,4 @@ func (m *Messages) noteTopic(t metastore.Topic, now int64) {
 	} else if first != t.Partitions {
 		m.partitions[key] = 0
 	}
-}
-
-// hopCause returns why a message that was passed on to another topic may be lost, or "" (RTY-03).
-func (e *message) hopCause() Cause {
-	for _, h := range e.tracked.hops {
-		switch {
-		case h.node.isGone(h.to):
-			return targetRemoved
-		case h.node.destroyed:
-			return volumeDestroyed
-		}
-	}
-	for _, k := range e.tracked.copies {
-		switch {
-		case e.hopsTo(k.Key.Topic) == 0:
-		case k.Node.destroyed:
-			return volumeDestroyed
-		case k.removedByRetention():
-			return retentionEnded
-		}
-	}
-	return ""
-}
-
-func (k *Copy) removedByRetention() bool {
-	if k.Node.cluster != nil {
-		return k.Node.cluster.Expired(k)
-	}
-	return k.Offset < k.Node.cycle.all[k.home()].ages.highest
 }

@@ -10,7 +10,6 @@ import (
 	"narad/engine/ledger"
 	"narad/engine/private"
 	"narad/env"
-	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/record"
@@ -216,7 +215,6 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 		limit:    p.model.Policy().MaxDeliveries,
 		began:    v.At,
 		offset:   o,
-		at:       p,
 		standard: length,
 		length:   length,
 	}
@@ -269,7 +267,6 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 			return err
 		}
 		t.restarted = true
-		p.prolong(v.Lease, n.now(), t.length)
 		return extendFor(t.length)
 	}
 
@@ -279,25 +276,11 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 			return model.Violate("RTY-16", "offset %d is offered for only %v", model.Offset(v.Lease.Offset), length)
 		}
 		t.began = v.At
-		if op := p.reserveOpOf(v.Lease); op != nil {
-			op.ExpiryLow, op.ExpiryHigh = leaseEnd(n.now(), n.now(), length)
-		}
 		return extendFor(length)
 	}
 
 	t.extension = length
 	return extendFor(cmp.Or(t.action.For, t.length))
-}
-
-// reserveOpOf returns the operation that began a lease in its message's history, or nil.
-func (p *partition) reserveOpOf(l inflight.Lease) *model.CopyOperation {
-	ops := p.copyOf(l.Offset).ops
-	for i := range ops {
-		if ops[i].Op == model.OpReserve && ops[i].Nonce == int64(l.Nonce) {
-			return &ops[i]
-		}
-	}
-	return nil
 }
 
 // checkRestart checks that an owner had a reason to restart a lease, which gives it its full length

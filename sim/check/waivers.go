@@ -29,7 +29,6 @@ type Deviation string
 
 // Deviations in what is stored and delivered.
 const (
-	LostMessage         Deviation = "lost message"
 	UnreadableRecord    Deviation = "unreadable record"
 	DroppedAttributes   Deviation = "attributes dropped"
 	Duplicate           Deviation = "duplicate"

@@ -224,14 +224,9 @@ func isFault(kind sim.LineKind) bool {
 
 // copyPage returns porcupine's visualization of one stored copy's history, or nil if it is empty.
 func (r *Recording) copyPage(node string, key engine.Key, offset int64) []byte {
-	for _, n := range r.view.Nodes() {
-		if n.Name() != node {
-			continue
-		}
-		var page bytes.Buffer
-		if n.DrawCopy(&page, key, offset) {
-			return page.Bytes()
-		}
+	var page bytes.Buffer
+	if r.view.DrawCopy(&page, node, key, offset) != nil {
+		return nil
 	}
-	return nil
+	return page.Bytes()
 }

@@ -36,7 +36,6 @@ type held struct {
 	// needsSetting is set if the next call on this lease depends on a setting of the topic. A
 	// member may then have to ask the metastore's leader, so a fault on any node can fail the call.
 	needsSetting bool
-	passedOn     bool // a copy lives on in another topic, so this ack is not the message's last
 }
 
 func (n *node) newConsumer(topic int) *consumer {

@@ -184,7 +184,6 @@ func (f *clusterRun) script() {
 	f.awaitCleanReports()
 	f.checkRetainedState()
 	f.restartInTurn()
-	f.check.CountLosses()
 	f.w.Stop()
 }
 
@@ -268,7 +267,7 @@ func (f *clusterRun) endFaults() {
 
 // await polls until pending returns "". On timeout it fails the run with pending's last
 // description, and never returns.
-func (f *clusterRun) await(invariant, what string, limit time.Duration, pending func() string) {
+func (f *run) await(invariant, what string, limit time.Duration, pending func() string) {
 	start := f.e.Now()
 	for why := pending(); why != ""; why = pending() {
 		f.checkRates()
@@ -353,6 +352,9 @@ func (f *clusterRun) pending() string {
 			why = p.pending()
 		}
 	}
+	if why == "" {
+		why = f.recorders[0].missing(topicNames(f.plan.Topics)...)
+	}
 	return why
 }
 
@@ -387,9 +389,6 @@ func (f *clusterRun) restartInTurn() {
 }
 
 func (f *clusterRun) finalChecks() error {
-	if err := f.checkCopies(); err != nil {
-		return err
-	}
 	unknown, err := f.topics.check("the cluster")
 	f.verdict.Unknown += unknown
 	if err != nil {

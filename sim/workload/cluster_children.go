@@ -14,7 +14,6 @@ import (
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
-	"narad/sim/model"
 )
 
 // A child topic gets a copy of every message of its parent. This file has an operator who attaches,
@@ -198,7 +197,7 @@ func (y *fanoutOperator) drainChild(child string) {
 			id, _ := check.MessageID(d.Payload)
 			got = append(got, held{message: id, handle: d.Handle, delivery: d})
 		}
-		c.settleBatch(got, model.OpAck, private.OpAck)
+		c.settleBatch(got, private.OpAck)
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/check"
-	"narad/sim/model"
 )
 
 // Cluster runs reuse the single-node clients. This file has the differences: clients switch nodes,
@@ -88,7 +87,7 @@ func (c *consumer) sweep(wait time.Duration) bool {
 	}
 	got := c.accept(q)
 	if len(got) > 0 {
-		c.settleBatch(got, model.OpAck, private.OpAck)
+		c.settleBatch(got, private.OpAck)
 	}
 	return len(got) > 0
 }

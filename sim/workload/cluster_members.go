@@ -344,7 +344,6 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 		f.faultEverywhere(check.Membership)()
 		n.gone = true
 		n.m.PowerLoss()
-		n.abandonLocalAcks() // there is no next boot to do it
 		n.check.Retire()
 		if n.forgotten && m.Dead {
 			f.check.Goal("a node was forgotten")

@@ -16,7 +16,6 @@ import (
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
-	"narad/sim/model"
 )
 
 // This file adds tracked topics, whose messages have IDs, headers, delays and delivery counts. A
@@ -384,21 +383,15 @@ func (c *consumer) retry(h held) bool {
 
 // apply sends an extension, or any kind of nack or release, for one message.
 func (c *consumer) apply(h held, a private.Action) {
-	op := c.intend(&h, a)
-	c.settle(h, op, func(q queue, topic string, h inflight.Handle) error { return q.Apply(topic, h, a) })
+	c.intend(&h, a)
+	c.settle(h, a.Op, func(q queue, topic string, h inflight.Handle) error { return q.Apply(topic, h, a) })
 }
 
-// intend tells the checkers that a client is about to apply an action to a lease, and returns the
-// operation that stands for it in the message's history.
-func (c *consumer) intend(h *held, a private.Action) model.CopyOp {
-	op := model.OpNack
-	if a.Op == private.OpExtend {
-		op = model.OpExtend
-	}
+// intend tells the checkers that a client is about to apply an action to a lease.
+func (c *consumer) intend(h *held, a private.Action) {
 	h.needsSetting = a.For > 0 || a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter ||
 		a.Op == private.OpReject
 	c.node.run.messages.Intends(h.handle.Nonce, a)
-	return op
 }
 
 // startTracked starts the tasks that only a run with tracked topics has. In a cluster they switch
@@ -629,9 +622,7 @@ func (d *redriver) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []erro
 	errs := make([]error, len(ds))
 	for i, moved := range ds {
 		at := slices.IndexFunc(d.held, func(h held) bool { return h.handle == moved.Handle })
-		h := d.held[at]
-		h.passedOn = true
-		errs[i] = d.ackLocally(d.eng, h)
+		errs[i] = d.ackLocally(d.eng, d.held[at])
 	}
 	return errs
 }

@@ -6,7 +6,6 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/sim"
-	"narad/sim/model"
 )
 
 // This file acks thousands of messages ahead of one that is never acked. The committer saves those
@@ -86,7 +85,7 @@ func (n *node) ackSome(c *consumer) {
 		c.held = c.held[:last]
 	}
 	if len(now) > 0 {
-		c.settleBatch(now, model.OpAck, private.OpAck)
+		c.settleBatch(now, private.OpAck)
 	}
 }
 

@@ -29,11 +29,10 @@ const (
 
 // node is a machine with its engine and its checker.
 type node struct {
-	localAcks []*localAck // in-process acks in progress
-	run       *run
-	name      string
-	m         *sim.Machine
-	check     *check.Node
+	run   *run
+	name  string
+	m     *sim.Machine
+	check *check.Node
 	membership
 	nodeDamage
 	nodeLog
@@ -255,7 +254,6 @@ func (n *node) boot() {
 	}
 
 	n.killed = false
-	n.abandonLocalAcks()
 	n.boots++
 	n.refusal, n.refused, n.rotten = nil, nil, nil
 	n.stopping = false

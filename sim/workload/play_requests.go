@@ -356,7 +356,7 @@ func (p *player) receive(st *scenario.Step, res *scenario.Result, count int, wai
 		n.check.Received(q.deliveries, st.Visibility)
 		for _, d := range q.deliveries {
 			id, _ := check.MessageID(d.Payload)
-			got = append(got, &lease{held: held{message: id, handle: d.Handle, delivery: d, passedOn: true}})
+			got = append(got, &lease{held: held{message: id, handle: d.Handle, delivery: d}})
 		}
 	}
 	for _, l := range got {
@@ -449,7 +449,7 @@ func (p *player) settle(st *scenario.Step, n *node, l *lease, a private.Action) 
 	if p.referee != nil {
 		return p.referee.settle(st, n, l, a)
 	}
-	h, op, err := l.held, model.OpAck, errNoResponse
+	h, err := l.held, errNoResponse
 	c := p.consumer(n, h.delivery.Topic)
 	if a.Op != private.OpAck {
 		// The checkers remember one intended action for each lease, so these calls must not
@@ -457,9 +457,9 @@ func (p *player) settle(st *scenario.Step, n *node, l *lease, a private.Action) 
 		p.within(time.Hour, func() bool { return !l.busy })
 		l.busy = true
 		defer func() { l.busy = false }()
-		op = c.intend(&h, a)
+		c.intend(&h, a)
 	}
-	c.settle(h, op, func(q queue, topic string, h inflight.Handle) error {
+	c.settle(h, a.Op, func(q queue, topic string, h inflight.Handle) error {
 		err = p.vet(st, q.Apply(topic, h, a))
 		return err
 	})

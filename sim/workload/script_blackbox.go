@@ -180,7 +180,7 @@ func (c *blackBox) nack(d *engine.Delivery) {
 
 func (c *blackBox) acked(id int) {
 	c.available[id].since, c.available[id].acked = never, true
-	c.messages.Acked(id, true)
+	c.messages.Acked(id)
 }
 
 // settle ends a lease. done is called at the instant at which the engine confirms it.
@@ -288,13 +288,10 @@ func (c *blackBox) stopAmongAcks() {
 
 // finish acks the remaining messages. Every accepted message must be delivered.
 func (c *blackBox) finish() {
-	r := c.run
-	for end := r.e.Now().Add(2 * time.Minute); c.messages.Lost() != nil; {
-		if r.e.Now() > end {
-			r.w.Fail(c.messages.Lost())
-		}
+	c.run.await("INV-02", "an accepted message is lost", 2*time.Minute, func() string {
 		for _, d := range c.ask(engine.AnyPartition, time.Second, 20) {
 			c.settle(d, "ack", queue.Ack, c.acked)
 		}
-	}
+		return c.node.history.missing(c.spec.Name)
+	})
 }

@@ -10,7 +10,6 @@ import (
 	"narad/inflight"
 	"narad/sim"
 	"narad/sim/check"
-	"narad/sim/model"
 )
 
 // This file lists the scripts of a cluster, and has those about producing, acking and consuming
@@ -169,9 +168,9 @@ func (f *clusterRun) ackBurst() {
 			}
 			batch = append(batch, c.forged(h))
 			f.clients.Go("acker", func() { c.ack(h) })
-			f.clients.Go("acker", func() { c.settle(h, model.OpAck, ackAndLeave) })
+			f.clients.Go("acker", func() { c.settle(h, private.OpAck, ackAndLeave) })
 		}
-		f.clients.Go("acker", func() { c.settleBatch(batch, model.OpAck, private.OpAck) })
+		f.clients.Go("acker", func() { c.settleBatch(batch, private.OpAck) })
 	}
 	f.e.Sleep(pick(f.w, 100*time.Millisecond, 3*time.Second))
 }

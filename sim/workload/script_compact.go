@@ -171,7 +171,7 @@ func (s *stage) finishJobs(leases []held) {
 	kept := map[int64]bool{}
 	s.eventually("RCL-06", "the open jobs are delivered again", func() bool {
 		if s.spec.Tracked && len(leases) > 0 {
-			s.client().settleBatch(leases, model.OpNack, private.OpNack)
+			s.client().settleBatch(leases, private.OpNack)
 		}
 		for _, h := range s.takeMany(0, pinnedJobs) {
 			if h.handle.Offset%pinnedEvery == 0 {

@@ -80,12 +80,12 @@ func scatteredLeases(s *stage) {
 			switch r.w.Choose(16) {
 			case 0, 1, 2:
 			case 3: // the next consume hits the gap
-				s.client().settle(h, model.OpNack, queue.Nack)
+				s.client().settle(h, private.OpNack, queue.Nack)
 			default:
 				acked = append(acked, h)
 			}
 		}
-		s.client().settleBatch(acked, model.OpAck, private.OpAck)
+		s.client().settleBatch(acked, private.OpAck)
 	}
 	r.e.Sleep(45 * time.Minute)
 	s.ackAfter(many)
@@ -112,7 +112,7 @@ func (s *stage) ackAfter(first int) {
 			early = append(early, h)
 		}
 	}
-	s.client().settleBatch(early, model.OpNack, private.OpNack)
+	s.client().settleBatch(early, private.OpNack)
 }
 
 // extendedLeases checks that extended leases, even those extended many times, expire like any
@@ -124,7 +124,7 @@ func extendedLeases(s *stage) {
 	held := s.takeMany(0, many)
 	for range 3 {
 		s.run.e.Sleep(s.run.w.Duration(0, 300*time.Millisecond))
-		s.client().settleBatch(held, model.OpExtend, private.OpExtend)
+		s.client().settleBatch(held, private.OpExtend)
 		held = held[s.run.w.Choose(20):]
 	}
 	s.run.e.Sleep(s.spec.Visibility + 2*time.Second + 2*starve(s.run.plan.Policy))
@@ -135,7 +135,7 @@ func extendedLeases(s *stage) {
 			s.run.fail("INF-20", "%s: %d extended leases have expired, but their messages were not redelivered",
 				s.node, left)
 		}
-		s.client().settleBatch(again, model.OpAck, private.OpAck)
+		s.client().settleBatch(again, private.OpAck)
 		left -= len(again)
 	}
 }

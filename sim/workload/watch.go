@@ -251,6 +251,13 @@ func (v View) Nodes() (nodes []*check.Node) {
 	return nodes
 }
 
+// DrawCopy writes porcupine's picture of the calls on a message that a node or its cluster has
+// delivered; see [history.History.DrawCopy].
+func (v View) DrawCopy(w io.Writer, at string, key engine.Key, offset int64) error {
+	i := slices.IndexFunc(v.run.nodes, func(n *node) bool { return n.name == at })
+	return v.run.nodes[max(i, 0)].history.DrawCopy(w, key.Topic, int(key.Partition), offset)
+}
+
 // Groups returns the group of each replicated partition, counting from 1.
 func (v View) Groups() map[engine.Key]int {
 	if v.run.cluster == nil || v.run.cluster.quorum == nil {
