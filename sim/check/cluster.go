@@ -70,8 +70,6 @@ type Nodes struct {
 	unwanted map[metastore.PartitionEpoch]env.Instant
 	// orphaned holds, for each move whose source has been marked dead, when that first happened.
 	orphaned map[metastore.PartitionEpoch]env.Instant
-
-	pausePromises map[string]pausePromise
 }
 
 // Observer lets additional checkers follow a cluster. Any function may be nil, and none may block.

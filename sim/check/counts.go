@@ -33,7 +33,6 @@ const (
 	majorityCheck
 	voteCheck
 	pauseCheck
-	promptCheck
 	freedCheck
 	namedCheck
 	limitCheck
@@ -85,7 +84,6 @@ var checks = [kinds]Count{
 	majorityCheck: {Rules: "REP-02", What: "202s with three copies: synced on two disks"},
 	voteCheck:     {Rules: "REP-02", What: "votes: a power loss cannot undo them"},
 	pauseCheck:    {Rules: "PAU-02", What: "consumes of a paused replicated topic: the pause holds"},
-	promptCheck:   {Rules: "INV-22, RTY-05", What: "deliveries under steady load: on time"},
 	freedCheck:    {Rules: "RCL-02, INV-29", What: "files under steady load: old messages are gone"},
 	namedCheck:    {Rules: "MSG-02, 03", What: "actions on named messages: exact and durable"},
 	limitCheck:    {Rules: "LIM-01, 02", What: "leases of limited topics: within the concurrency and the rate"},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"narad/engine"
@@ -58,6 +59,7 @@ type openCopy struct {
 
 	lease     callTimes   // the consume that got its latest lease
 	heldUntil env.Instant // until when that lease certainly lasts
+	putOff    bool        // a worker has released it with a delay
 	forced    bool        // an action with Force may have taken it from its worker
 }
 
@@ -99,7 +101,9 @@ func (c *Named) copyOf(d *engine.Delivery) *openCopy {
 // Accepted notes a successful produce.
 func (c *Named) Accepted(batch []engine.Message) {
 	for _, m := range batch {
-		c.accepted = append(c.accepted, string(m.Payload))
+		if !c.isRepeat(string(m.Payload)) {
+			c.accepted = append(c.accepted, string(m.Payload))
+		}
 	}
 }
 
@@ -118,6 +122,7 @@ func (c *Named) Received(d *engine.Delivery, asked env.Instant, visibility time.
 func (c *Named) Settling(d *engine.Delivery, op private.AckOp) {
 	k := c.copyOf(d)
 	k.heldUntil = min(k.heldUntil, c.Now())
+	k.putOff = k.putOff || op == private.OpReleaseAfter
 	if op == private.OpAck || op == private.OpReject {
 		k.ending = append(k.ending, &ending{asked: c.Now()})
 	}
@@ -130,7 +135,7 @@ func (c *Named) heldSince(k *openCopy, since env.Instant) bool {
 		!c.MayHaveEndedLease(k.topic, k.lease.asked)
 }
 
-// FailureText returns the error with which workers must nack a message.
+// FailureText returns the beginning of any error with which workers nack a message.
 func FailureText(payload []byte) string { return fmt.Sprintf("%.10s has failed", payload) }
 
 // Listed checks all pages of a list that began at asked. skipped has the partitions that it lacks.
@@ -140,11 +145,11 @@ func (c *Named) Listed(
 	listed := map[*openCopy]bool{}
 	for _, m := range list {
 		k := c.copyOf(engine.Private.DeliveryOf(topic, &m))
-		foreignError := m.LastError != "" && m.LastError != FailureText(m.Payload) && m.State != private.StateDying
+		foreignError := m.LastError != "" && !strings.HasPrefix(m.LastError, FailureText(m.Payload)) && m.State != private.StateDying
 		switch {
 		case k.gone < asked:
 			return model.Violate("MSG-03", "%v is listed after its deletion was confirmed", k)
-		case k.due < asked && m.State == private.StateDelayed:
+		case k.due < asked && !k.putOff && m.State == private.StateDelayed:
 			return model.Violate("MSG-03", "%v is delayed again after it was made due", k)
 		case foreignError:
 			return model.Violate("MSG-01", "%v is listed as %s with the error %q", k, m.State, m.LastError)

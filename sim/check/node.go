@@ -36,6 +36,8 @@ type Config struct {
 	// Limits is shared by all nodes too, and is nil if no topic gets limits. If it is set, the
 	// engine must emit detailed events.
 	Limits *Limits
+	// Pauses is shared by the nodes that have the same topics. It may be nil.
+	Pauses *Pauses
 	// IsInjected reports whether an injected disk fault in this run explains an error. May be nil.
 	IsInjected func(error) bool
 	// LookupErrors is set if opening a partition's directory may fail at any time, and ReadErrors
@@ -74,30 +76,29 @@ type Node struct {
 	taskHolds []Hold   // of all runs, oldest first
 	pump      sim.Task // the task that last began to serve parked requests
 
-	pausePromises map[string]pausePromise   // by topic name; only in single-node mode
-	frozenUntil   env.Instant               // end of the last process pause of at least minFreeze
-	parts         map[engine.Key]*partition // the shadow that each key refers to now
-	order         []*partition              // all shadows, including those of ended incarnations
-	log           walShadow
-	spill         spillShadow
-	reroutes      rerouteShadow
-	outages       outages // of the current run
-	tail          walTail
-	removals      map[string]removal       // by directory
-	newBounds     map[string]bool          // directories not synced since this run gave them bounds
-	waiters       map[topicKey]*waitShadow // of the current run
-	topics        []topicKey               // the keys of waiters, in the order of their first event
-	waitedAt      int64                    // true time of the last event about a parked request
-	producing     []response               // the produces in progress, with the times at which they began
-	accepted      []event.Accepted         // accepted records that AcceptedAs has not matched yet
-	commits       commitRate
-	streaks       map[topicKey]*streak
-	ticks         tickShadow
-	cycle         lifecycle
-	expected      expected
-	supply        supply
-	inert         map[int64]inert   // leases taken for a closed log, by task
-	taken         map[int64][]taken // leases taken by consumes in progress, by task
+	frozenUntil env.Instant               // end of the last process pause of at least minFreeze
+	parts       map[engine.Key]*partition // the shadow that each key refers to now
+	order       []*partition              // all shadows, including those of ended incarnations
+	log         walShadow
+	spill       spillShadow
+	reroutes    rerouteShadow
+	outages     outages // of the current run
+	tail        walTail
+	removals    map[string]removal       // by directory
+	newBounds   map[string]bool          // directories not synced since this run gave them bounds
+	waiters     map[topicKey]*waitShadow // of the current run
+	topics      []topicKey               // the keys of waiters, in the order of their first event
+	waitedAt    int64                    // true time of the last event about a parked request
+	producing   []response               // the produces in progress, with the times at which they began
+	accepted    []event.Accepted         // accepted records that AcceptedAs has not matched yet
+	commits     commitRate
+	streaks     map[topicKey]*streak
+	ticks       tickShadow
+	cycle       lifecycle
+	expected    expected
+	supply      supply
+	inert       map[int64]inert   // leases taken for a closed log, by task
+	taken       map[int64][]taken // leases taken by consumes in progress, by task
 
 	settling   []int64               // the tasks that are in an ack, extend or nack
 	forwarding map[int64]*forwarding // the latest batch of dead letters, by task

@@ -247,7 +247,7 @@ func (n *Node) leased(p *partition, v event.Leased) {
 	n.Leases++
 	p.passed = 0
 	n.touched(p, v.At)
-	n.failPart(p, n.checkNotPaused(p, v))
+	n.failPart(p, n.Pauses.leased(n.name, v))
 	n.failPart(p, n.checkNotBackdated(v))
 
 	lease := model.Lease{Nonce: int64(v.Lease.Nonce), Expiry: int64(v.Lease.Expiry)}

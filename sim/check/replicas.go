@@ -49,9 +49,6 @@ type Replicas struct {
 	reroutes    []rerouteTime
 	// ended holds the incarnations that were deleted or purged since the last recovery.
 	ended map[engine.Incarnation]bool
-
-	pause   *replicaPause // nil unless one is in force
-	checked Counts
 }
 
 // ReplicaChild is a link of which at least one end is replicated.
@@ -86,6 +83,14 @@ type sentCopy struct {
 	copies         []sightings // by child
 }
 
+// records returns how often the attempts to produce m may have stored it.
+func (m *sentCopy) records() int {
+	if m.ID != "" && !m.NoDedup {
+		return 1
+	}
+	return max(m.attempts, 1)
+}
+
 // sightings is what consumers have seen of a message in one topic.
 type sightings struct {
 	places     []place
@@ -104,12 +109,14 @@ func (s *sightings) add(at place) {
 // Next returns the number of the next message.
 func (c *Replicas) Next() int { return len(c.sent) }
 
-// New registers the message with the number that Next returned. It must name its incarnation.
-func (c *Replicas) New(m engine.Message) {
-	c.sent = append(c.sent, &sentCopy{
-		Message: m, at: c.Now(), acceptedAt: env.Forever, allSeen: c.NoLostResponses,
-		copies: make([]sightings, len(c.Children)),
-	})
+// New registers a message, unless it is known. It must name its incarnation.
+func (c *Replicas) New(id int, m engine.Message) {
+	for len(c.sent) <= id { // messages need not be sent in the order of their numbers
+		c.sent = append(c.sent, &sentCopy{acceptedAt: env.Forever, copies: make([]sightings, len(c.Children))})
+	}
+	if s := c.sent[id]; s.Payload == nil {
+		s.Message, s.at, s.allSeen = m, c.Now(), c.NoLostResponses
+	}
 }
 
 // VolumeLost notes that the topics with one copy may have lost a volume or some of its files. Their
@@ -207,7 +214,7 @@ func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
 		return err
 	}
 
-	switch once := m.attempts == 1 || m.ID != ""; {
+	switch once := m.records() == 1; {
 	case deadLetter || c.Redrives || child >= 0: // see Repeated
 	case m.Partition.Pinned() && m.Partition.Index() != d.Partition:
 		return model.Violate("REP-05", "message %d was rerouted to %v", model.MessageID(id), at)
@@ -280,9 +287,9 @@ func (c *Replicas) mayBeRerouted(m *sentCopy) bool {
 // consumed.
 func (c *Replicas) Repeated() error {
 	for id, m := range c.sent {
-		stored := 1
+		stored := m.records()
 		if c.isSingle(m.Topic) { // a dispatcher may reroute a message that was stored after all
-			stored = max(len(m.own.places), 1)
+			stored = max(len(m.own.places), stored)
 			if m.Delay > 0 && stored <= m.attempts && c.mayBeRerouted(m) {
 				stored++ // by the clock of its partition's owner, one copy may not be due yet
 			}
@@ -352,17 +359,4 @@ func (c *Replicas) Unshipped() string {
 		}
 	}
 	return ""
-}
-
-// Counts returns how many messages were produced, accepted and acked.
-func (c *Replicas) Counts() (tried, accepted, acked int) {
-	for _, m := range c.sent {
-		if m.acceptedAt != env.Forever {
-			accepted++
-		}
-		if m.own.settled {
-			acked++
-		}
-	}
-	return len(c.sent), accepted, acked
 }

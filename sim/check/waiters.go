@@ -305,3 +305,9 @@ func (n *Node) ConsumeReturned(monotonic env.Instant) {
 	}
 	delete(n.taken, task)
 }
+
+// delivers reports whether the partition must offer its messages. It follows the settings that the
+// node has announced, so the checks on waiters apply again from the moment of a resume (PAU-03).
+func (n *Node) delivers(p *partition) bool {
+	return n.serves(p) && !n.topicOf(p).DeliveryPaused && n.now() >= n.pacedUntil(p)
+}

@@ -13,6 +13,10 @@ import (
 // opens partitions or their files, which must disturb nothing, and the figures must match the
 // checker's model.
 
+func init() {
+	registerLocalLoop("inspector", func(p *plan) bool { return p.Inspects }, (*node).inspectLoop)
+}
+
 // inspectLoop lists the topics and reads their statistics until the traffic ends, as a dashboard or
 // the metrics collector does.
 func (n *node) inspectLoop() {

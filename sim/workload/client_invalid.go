@@ -18,6 +18,11 @@ import (
 // effect: the other checkers are never told of these messages, topics and settings, so they would
 // fail the run on seeing one.
 
+func init() {
+	registerLocalLoop("careless client",
+		func(p *plan) bool { return p.Misuses }, (*node).misuseLoop)
+}
+
 // mistake is an invalid request.
 type mistake struct {
 	what string

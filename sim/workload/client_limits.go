@@ -2,7 +2,6 @@ package workload
 
 import (
 	"cmp"
-	"errors"
 	"time"
 
 	"narad/engine"
@@ -14,6 +13,19 @@ import (
 // enough for the traffic to reach them. check.Limits checks that no lease exceeds one (LIM-01,
 // LIM-02), and package history judges the size limit (LIM-09). The operator removes all limits
 // before the drain, which would otherwise be too slow.
+
+func init() {
+	register(func(r *run) bool { return r.plan.Throttles }, func(r *run) part {
+		return part{
+			traffic: func() { r.startLoop("throttler", r.throttler.changeLoop) },
+			heal: func() {
+				for _, n := range r.sites() {
+					r.throttler.removeLimits(n)
+				}
+			},
+		}
+	})
+}
 
 // The features of those seeds.
 const (
@@ -110,9 +122,8 @@ func limitAtCreation(spec *engine.TopicSpec) {
 
 func ratePerSecond(n int) engine.Rate { return engine.Rate{N: n, Per: time.Second} }
 
-// heavyKeys returns weights that favour one key: "key0" for the producers of client_producer.go,
-// and "0" for those of replicas.go.
-func heavyKeys() map[string]int { return map[string]int{"key0": heavyWeight, "0": heavyWeight} }
+// heavyKeys returns weights that favour one of the producers' keys.
+func heavyKeys() map[string]int { return map[string]int{"key0": heavyWeight} }
 
 // noLimits returns the patch that removes all limits. A fair topic stays fair, which slows no
 // drain.
@@ -143,19 +154,6 @@ func newThrottler(r *run) *throttler {
 		r.counted = append(r.counted, t.checker.Checks)
 	}
 	return t
-}
-
-// start begins to change the limits, until the traffic ends.
-func (t *throttler) start(n *node) {
-	r := t.run
-	if !r.plan.Throttles {
-		return
-	}
-	name := "throttler"
-	if r.cluster == nil {
-		name = n.name + " throttler"
-	}
-	r.clients.Go(name, func() { t.changeLoop(n) })
 }
 
 // changeLoop makes its first change early, so that most of the traffic runs under limits. Later
@@ -267,20 +265,11 @@ func (t *throttler) retryRemoval(n *node, topic string) bool {
 // setLimits makes one attempt to patch a topic. It reports whether the caller can stop retrying:
 // the patch has succeeded, or the topic is gone.
 func (t *throttler) setLimits(n *node, topic string, patch engine.TopicPatch) bool {
-	if f := t.run.cluster; f != nil {
-		n = f.anyNode()
-	}
+	n = n.anyPeer()
 	var err error
 	asked := t.run.e.Now()
 	got := n.call("limit topic", changeTimeout, func(eng *engine.Internals) {
 		_, err = n.alterTopic(eng, topic, patch)
 	})
-	switch {
-	case got != responded:
-		return false
-	case n.blackBox:
-		// No checker follows this node closely enough to demand a cause for an error.
-		return err == nil || errors.Is(err, engine.ErrTopicNotFound)
-	}
-	return n.switched(err, asked)
+	return got == responded && n.switched(err, asked)
 }

@@ -12,9 +12,7 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/sim"
 	"narad/sim/check"
-	"narad/sim/disk"
 	"narad/sim/model"
 )
 
@@ -22,6 +20,15 @@ import (
 // under load. Many of its purges are timed to race with acks or with arriving consumers. The
 // changes to each topic name must be linearizable, and a deleted topic must leave nothing behind on
 // disk or in memory.
+
+func init() {
+	register(func(r *run) bool { return isSingle(r) && r.plan.Churn > 0 }, func(r *run) part {
+		return part{
+			traffic: func() { r.startLoop("operator", (*node).operateLoop) },
+			heal:    r.settleTopics,
+		}
+	})
+}
 
 // operator deletes, recreates, purges and alters topics under load.
 type operator struct {
@@ -102,8 +109,7 @@ func withoutSpareCreates(ops []porcupine.Operation) (kept []porcupine.Operation)
 // operateLoop changes topics until the traffic ends.
 func (n *node) operateLoop() {
 	r := n.run
-	r.nextID++
-	o := &operator{node: n, id: r.nextID}
+	o := &operator{node: n, id: r.newClientID()}
 	n.createTopics()
 	for !r.stopping {
 		r.sleep(r.randomWait(r.plan.Churn))
@@ -153,8 +159,8 @@ func (o *operator) extra(spec engine.TopicSpec) {
 	if !o.node.createTopic(spec) {
 		return
 	}
-	id, m := o.node.newMessage(spec)
-	o.node.produce([]int{id}, []engine.Message{m})
+	_, m := o.node.newMessage(spec)
+	o.node.produce(m)
 	r.e.Sleep(r.w.Duration(0, 100*time.Millisecond))
 	o.delete(spec.Name)
 }
@@ -270,10 +276,10 @@ func (o *operator) grow(spec engine.TopicSpec) {
 // fill sends a message to the last partition of a topic that has grown. A consumer that was parked
 // before must get it (PUMP-19).
 func (o *operator) fill(spec engine.TopicSpec, partition int32) {
-	id, m := o.node.newMessage(spec)
+	_, m := o.node.newMessage(spec)
 	m.Key = nil
 	m.Partition = engine.Pin(partition)
-	o.node.produce([]int{id}, []engine.Message{m})
+	o.node.produce(m)
 }
 
 var topicCalls = [...]string{
@@ -323,7 +329,7 @@ func (n *node) topicOp(
 			ret = 0 // the request may still be in progress
 		}
 		n.check.Changed(name, false)
-		n.topics.of(name).Add(client, op, out, call, ret)
+		n.history.lifecycles.of(name).Add(client, op, out, call, ret)
 		return false
 	case errors.Is(err, engine.ErrTopicExists), errors.Is(err, engine.ErrTopicNotFound):
 		out.Result = model.TopicRefused
@@ -332,7 +338,7 @@ func (n *node) topicOp(
 	}
 	r.usage.note(topicMethods[op], nil, err)
 	n.check.Changed(name, true)
-	n.topics.of(name).Add(client, op, out, call, ret)
+	n.history.lifecycles.of(name).Add(client, op, out, call, ret)
 	return true
 }
 
@@ -340,7 +346,7 @@ func (n *node) topicOp(
 func (r *run) settleTopics() {
 	for _, n := range r.nodes {
 		o := &operator{node: n}
-		for _, name := range n.topics.names {
+		for _, name := range n.history.lifecycles.names {
 			if r.isPlanned(name) {
 				continue
 			}
@@ -360,38 +366,6 @@ func (r *run) isPlanned(name string) bool {
 		}
 	}
 	return false
-}
-
-// residue checks that deleted topics have left nothing on disk or in memory. It first gives the
-// nodes time to clean up.
-func (r *run) residue() {
-	if r.plan.Churn == 0 {
-		return
-	}
-	r.e.Sleep(10 * time.Second)
-	for _, n := range r.nodes {
-		n.leaks()
-		names, err := listTopics(n.m)
-		if err == nil {
-			err = n.check.Residue(slices.DeleteFunc(names, isStray))
-		}
-		if err != nil {
-			r.w.Fail(err)
-		}
-	}
-}
-
-func listTopics(m *sim.Machine) (names []string, err error) {
-	dir, err := disk.FS(m.Disk().Clone()).OpenRoot("data/topics", false)
-	if err != nil {
-		return nil, err
-	}
-	defer dir.Close()
-	entries, err := dir.List()
-	for _, entry := range entries {
-		names = append(names, entry.Name)
-	}
-	return names, err
 }
 
 // change is the outcome of a topic change on a failing disk.
@@ -437,4 +411,9 @@ func (n *node) restartLater() {
 			n.m.CrashProcess()
 		}
 	})
+}
+
+func (r *run) newClientID() int {
+	r.nextID++
+	return r.nextID
 }

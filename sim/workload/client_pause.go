@@ -10,9 +10,26 @@ import (
 	"narad/internal/metastore"
 )
 
-// This file has an operator who pauses and resumes the delivery of topics. It tells the checkers
-// which nodes have confirmed a pause, and they check that those nodes deliver nothing until the
-// resume.
+// This file has an operator who pauses and resumes the delivery of topics. It tells check.Pauses
+// which nodes have confirmed a pause, and those must deliver nothing until the resume.
+
+func init() {
+	register(func(r *run) bool { return r.plan.Pauses }, func(r *run) part {
+		return part{
+			traffic: func() { r.startLoop("pauser", (*node).pauseLoop) },
+			heal: func() {
+				for _, n := range r.sites() {
+					n.resumeAll()
+				}
+			},
+			consumed: func(q *consumeCall) {
+				if n := q.node; n.blackBox { // any other node's checker sees each lease
+					r.verify(n.history.pauses.Consumed(n.name, q.asked, q.deliveries))
+				}
+			},
+		}
+	})
+}
 
 // pauseLoop pauses one topic at a time and resumes it, until the traffic ends.
 func (n *node) pauseLoop() {
@@ -20,9 +37,9 @@ func (n *node) pauseLoop() {
 	n.createTopics()
 	for r.rest(r.plan.Traffic / 8) {
 		name := pick(r.w, r.plan.Topics...).Name
-		n.setPaused(name, true)
+		n.anyPeer().setPaused(name, true)
 		r.rest(pick(r.w, 10*time.Millisecond, r.plan.Traffic/20, r.plan.Traffic/4))
-		for !n.setPaused(name, false) && !r.stopping {
+		for !n.anyPeer().setPaused(name, false) && !r.stopping {
 			r.e.Sleep(200 * time.Millisecond)
 		}
 	}
@@ -32,41 +49,37 @@ func (n *node) pauseLoop() {
 // No fault may be active.
 func (n *node) resumeAll() {
 	for _, spec := range n.run.plan.Topics {
-		for n.run.plan.Pauses && !n.setPaused(spec.Name, false) {
+		for !n.anyPeer().setPaused(spec.Name, false) {
 			n.run.e.Sleep(200 * time.Millisecond)
 		}
 	}
 }
 
-// setPaused pauses or resumes a topic, in a cluster at any node, and reports whether every owner
-// has confirmed that.
+// setPaused pauses or resumes a topic, and reports whether every owner has confirmed that.
 func (n *node) setPaused(name string, paused bool) bool {
-	f := n.run.cluster
-	if f != nil {
-		n = f.anyNode()
-	}
 	if !paused {
-		n.check.Resuming(name)
+		n.history.pauses.Resuming(name)
 	}
 
 	var err error
 	asked, waiting := n.run.e.Now(), true
 	got := n.call("pause topic", changeTimeout, func(eng *engine.Internals) {
 		var t metastore.Topic
-		if f != nil {
+		if n.member != nil {
 			t, err = n.member.SetDeliveryPaused(name, paused)
 		} else {
 			t, err = n.alterTopic(eng, name, engine.TopicPatch{DeliveryPaused: &paused})
 		}
-		// The checkers hold a node to a pause only if the client got the response. After a timeout,
-		// the client may already have sent the resume.
-		if !paused || !waiting {
-			return
-		}
-		if partly, ok := errors.AsType[*cluster.UnconfirmedError](err); ok {
-			n.check.DeliveryPaused(t, partly.Nodes)
-		} else if err == nil {
-			n.check.DeliveryPaused(t, nil)
+		// A node is held to a pause only if the client got the response. After a timeout, the
+		// client may already have sent the resume.
+		partly, unconfirmed := errors.AsType[*cluster.UnconfirmedError](err)
+		switch {
+		case !paused || !waiting:
+		case unconfirmed:
+			n.history.pauses.Paused(t, partly.Nodes)
+		case err == nil:
+			n.history.pauses.Paused(t, nil)
+			n.check.Goal("a topic was paused")
 		}
 	})
 	waiting = false
@@ -79,10 +92,10 @@ func (n *node) switched(err error, asked env.Instant) bool {
 	switch f := n.run.cluster; {
 	case err == nil || errors.Is(err, engine.ErrTopicNotFound):
 		return true
-	case f != nil:
-		f.changeFailed(n, err, asked)
-	default:
+	case f == nil || f.quorum == nil:
 		n.failedChange(err)
+	case !n.blackBox:
+		f.changeFailed(n, err, asked)
 	}
 	return false
 }

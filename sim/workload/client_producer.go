@@ -12,144 +12,182 @@ import (
 	"narad/sim/check"
 )
 
-// This file has the producers of the traffic. They tell the checkers the outcome of each attempt: a
-// message that got a 202 must be delivered, one that was definitely refused must not be, and one
-// with an unknown outcome may be. Every error needs a fault or a setting that explains it (AVL-02).
+// This file has the producers of every run. The settings of a topic decide what they send to it.
+// Every error needs a fault or a setting that explains it (AVL-02).
 
-// produceLoop sends single messages and batches until the traffic ends, some keyed and some to an
-// explicit partition.
+func init() {
+	register(always, func(r *run) part {
+		return part{traffic: func() {
+			for range r.plan.Producers {
+				r.startLoop("producer", (*node).produceLoop)
+			}
+		}}
+	})
+}
+
+// produceLoop sends single messages and batches until the traffic ends.
 func (n *node) produceLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
 		r.e.Sleep(r.randomWait(r.plan.Think))
-		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
-		count := 1
-		if percent(r.w, r.plan.Clients.Batch) {
-			count = 2 + r.w.Choose(15)
+		spec := r.plan.Topics[0]
+		if r.followed() { // the checks of black boxes take whatever else arrives for a dead letter
+			spec = pick(r.w, r.plan.Topics...)
 		}
-		count = r.batchOf(r.size(produceBatch, count))
-		ids, messages := make([]int, count), make([]engine.Message, count)
-		for i := range count {
-			ids[i], messages[i] = n.newMessage(spec)
-			if r.isTracked(spec) {
-				n.addAttributes(ids[i], &messages[i])
-			}
-		}
-		n.produce(ids, messages)
-		n.repeat(ids, messages)
+		batch := n.drawBatch(spec)
+		n.produce(batch...)
+		n.repeat(batch)
 	}
 }
 
+// drawBatch returns one new message, or several.
+func (n *node) drawBatch(spec engine.TopicSpec) []engine.Message {
+	r, count := n.run, 1
+	if percent(r.w, r.plan.Clients.Batch) {
+		count = 2 + r.w.Choose(15)
+	}
+	return n.newBatch(spec, r.size(produceBatch, count))
+}
+
+// newBatch returns new messages that use whatever the topic offers.
+func (n *node) newBatch(spec engine.TopicSpec, count int) []engine.Message {
+	batch := make([]engine.Message, n.run.batchOf(count))
+	for i := range batch {
+		var id int
+		id, batch[i] = n.newMessage(spec)
+		if n.run.isTracked(spec) {
+			n.addAttributes(id, spec, &batch[i])
+		}
+	}
+	return batch
+}
+
+// newMessage returns a message without attributes. Some have a key, and some name a partition.
 func (n *node) newMessage(spec engine.TopicSpec) (id int, m engine.Message) {
 	r := n.run
 	id, payload := r.messages.New(n.site(), spec.Name, r.w.Choose(r.plan.Size))
 	m = engine.Message{Topic: spec.Name, Payload: payload}
-	switch r.w.Choose(3) {
-	case 0:
-		m.Key = []byte(r.pad(keyBytes, fmt.Sprint("key", r.w.Choose(10))))
-	case 1:
+	switch way := r.w.Choose(3); {
+	case way == 0 || spec.Ordered:
+		m.Key = []byte(r.pad(keyBytes, fmt.Sprint("key", r.w.Choose(r.plan.keys()))))
+	case way == 1:
 		m.Partition = engine.Pin(int32(r.w.Choose(spec.Partitions)))
+	}
+	for _, p := range r.parts {
+		if p.draft != nil {
+			p.draft(id, &m)
+		}
 	}
 	return id, m
 }
 
+// idOf returns the number of a message that newMessage has made.
+func idOf(payload []byte) int {
+	id, _ := check.MessageID(payload) // the history reports a payload that nobody has produced
+	return id
+}
+
 // produce sends messages to one topic, and gives up after three failed attempts. An attempt does
 // not count if the node was down or stopping.
-func (n *node) produce(ids []int, messages []engine.Message) {
+func (n *node) produce(batch ...engine.Message) {
 	r := n.run
-	topic := messages[0].Topic
-	retract := func() {
-		for _, id := range ids {
-			r.messages.Unsent(id)
-		}
-	}
-	for attempt := 0; attempt < 3 && !r.stopping; {
-		var err error
-		var boot int
-		n := n.next()
-		checker := n.check
+	for attempts := 0; attempts < 3 && !r.stopping; {
 		timeout := 20 * time.Second
 		if percent(r.w, r.plan.Clients.Impatient) {
 			timeout = r.duration(0, 5*time.Millisecond)
 		}
-		for i, id := range ids {
-			r.messages.Addressed(id, n.address(messages[i]))
-			r.messages.Attempted(id)
-		}
-
-		asked := r.e.Now()
-		r.watch.produces(r, ids)
-		got := n.call("produce", timeout, func(eng *engine.Internals) {
-			checker = n.check
-			boot = n.check.RunID()
-			err = n.accept(eng, ids, messages)
-			if err == nil {
-				n.check.AcceptedAs(topic, ids)
-			}
-		})
-		switch got {
-		case unsent:
-			retract()
-			r.e.Sleep(r.randomWait(200 * time.Millisecond))
-			continue
-		case omitted:
-			retract()
-			return
-		case unknown:
-			attempt++
-			continue
-		}
-
+		got, err := n.next().attempt(batch, timeout)
 		switch {
-		case err == nil:
-			for _, id := range ids { // WAL-13: one response covers all messages
-				r.messages.Accepted(id)
-			}
+		case err == nil, got == omitted, got != unsent && r.plan.Clients.Once:
 			return
-		case errors.Is(err, engine.ErrClosed):
-			r.e.Sleep(r.randomWait(200 * time.Millisecond))
-		case errors.Is(err, engine.ErrTopicFull) && r.plan.LimitsSize:
-			retract()
-			attempt++
-			r.e.Sleep(r.randomWait(500 * time.Millisecond))
-		case r.stillPlain(topic, err),
-			isUnavailable(err) && r.cluster.explains(n, topic, engine.AnyPartition, err, asked):
-			retract()
-			attempt++
-		case n.refusedAfterFault(err, asked) && slices.ContainsFunc(messages, isPinned):
-			// While a node refuses a topic after a disk error, it still accepts unpinned messages
-			// into a spill log. Only pinned ones may fail.
-			n.check.Waive(check.FailedProduce, check.DiskFault)
-			retract()
-			attempt++
-			r.e.Sleep(r.randomWait(200 * time.Millisecond))
-		case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
-			n.notFound(topic, asked)
-			retract()
-			attempt++
-			r.e.Sleep(r.randomWait(50 * time.Millisecond))
-		case errors.Is(err, engine.ErrTopicNotFound):
-			r.fail("INV-02", "%s: topic %s is gone: %v", n, topic, err)
-			return
-		case errors.Is(err, engine.ErrProduceFailed) && checker.LatchedIn(boot):
-			// The outcome is unknown (WAL-09, WAL-11).
-			n.check.Waive(check.FailedProduce, check.DiskFault)
-			attempt++
-			r.e.Sleep(r.randomWait(200 * time.Millisecond))
-		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.cluster.hadDiskFault()):
-			// The engine rolled the messages back, but a power loss may undo the rollback.
-			n.check.Waive(check.FailedProduce, check.DiskFull)
-			attempt++
-			r.e.Sleep(r.randomWait(200 * time.Millisecond))
-		case errors.Is(err, engine.ErrDiskStalled) && r.cluster.hadDiskFault():
-			n.check.Waive(check.FailedProduce, check.DiskHung)
-			attempt++
-			r.e.Sleep(r.randomWait(200 * time.Millisecond))
-		default:
-			r.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n, err)
-			return
+		case got != unsent && !errors.Is(err, engine.ErrClosed):
+			attempts++
 		}
+		if got != unknown {
+			r.e.Sleep(r.randomWait(200 * time.Millisecond))
+		}
+	}
+}
+
+// produceOnce makes one attempt at this node, also after the traffic has ended.
+func (n *node) produceOnce(batch ...engine.Message) error {
+	return errOf(n.attempt(batch, time.Minute))
+}
+
+// attempt sends one request, and returns its result as the client sees it.
+func (n *node) attempt(batch []engine.Message, timeout time.Duration) (callOutcome, error) {
+	r := n.run
+	ids := make([]int, len(batch))
+	for i, m := range batch {
+		ids[i] = idOf(m.Payload)
+		r.messages.Addressed(ids[i], n.address(m))
+		r.messages.Attempted(ids[i])
+	}
+
+	var err error
+	var wasLatched func() bool
+	asked := r.e.Now()
+	r.watch.produces(r, ids)
+	accepted, end := r.producing(batch, n.history.isReplicated(batch[0].Topic))
+	defer end()
+	got := n.call("produce", timeout, func(eng *engine.Internals) {
+		checker, boot := n.check, n.check.RunID()
+		wasLatched = func() bool { return checker.LatchedIn(boot) }
+		responded := r.tellProducing(n, ids, batch)
+		err = n.accept(eng, ids, batch)
+		if responded(err); err == nil {
+			accepted()
+		}
+	})
+
+	result := got.result(err)
+	if got == responded && err != nil && !n.blackBox {
+		n.checkProduceError(batch, err, asked, wasLatched())
+	}
+	for _, id := range ids { // WAL-13: one response covers all messages
+		switch {
+		case result == nil:
+			r.messages.Accepted(id)
+		case got.neverSent(), got == responded && isRefusal(err):
+			r.messages.Unsent(id)
+		}
+	}
+	return got, result
+}
+
+// isRefusal reports whether the error of a produce promises that nothing was stored.
+func isRefusal(err error) bool {
+	return isAny(err, []error{
+		engine.ErrTopicFull, engine.ErrNotTracked, engine.ErrTopicRefused, engine.ErrTopicNotFound,
+	}) || isUnavailable(err) && !isAny(err, []error{engine.ErrDiskFull, engine.ErrDiskStalled})
+}
+
+// checkProduceError demands a cause for the error of a produce. latched says whether a failure
+// that lasts until a restart has hit the process that served it. The cases without a body are
+// errors that the run allows.
+func (n *node) checkProduceError(batch []engine.Message, err error, asked env.Instant, latched bool) {
+	r, topic := n.run, batch[0].Topic
+	switch {
+	case errors.Is(err, engine.ErrClosed), r.stillPlain(topic, err):
+	case errors.Is(err, engine.ErrTopicFull) && r.plan.LimitsSize:
+	case isUnavailable(err) && r.cluster.explains(n, topic, engine.AnyPartition, err, asked):
+	case n.refusedAfterFault(err, asked) && slices.ContainsFunc(batch, isPinned):
+		// While a node refuses a topic after a disk error, it still accepts unpinned messages into
+		// a spill log. Only pinned ones may fail.
+		n.check.Waive(check.FailedProduce, check.DiskFault)
+	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
+		n.notFound(topic, asked)
+	case errors.Is(err, engine.ErrTopicNotFound):
+		r.fail("INV-02", "%s: topic %s is gone: %v", n, topic, err)
+	case errors.Is(err, engine.ErrProduceFailed) && latched: // WAL-09, WAL-11
+		n.check.Waive(check.FailedProduce, check.DiskFault)
+	case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.cluster.hadDiskFault()):
+		n.check.Waive(check.FailedProduce, check.DiskFull)
+	case errors.Is(err, engine.ErrDiskStalled) && r.cluster.hadDiskFault():
+		n.check.Waive(check.FailedProduce, check.DiskHung)
+	default:
+		r.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n, err)
 	}
 }
 

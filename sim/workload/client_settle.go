@@ -20,6 +20,9 @@ import (
 
 // handleAll processes the messages of a response, and may settle many of them with one call.
 func (c *consumer) handleAll(got []held) {
+	if c.spec.Ordered {
+		got = c.handleInTurn(got)
+	}
 	if n := c.node.run.sizeUpTo(ackBatch, 1, len(got)); n > 1 {
 		c.settleTogether(got[len(got)-n:])
 		got = got[:len(got)-n]
@@ -27,6 +30,28 @@ func (c *consumer) handleAll(got []held) {
 	for _, h := range got {
 		c.handle(h)
 	}
+}
+
+// handleInTurn does what the worker of an ordered topic must do with several messages of one key:
+// it acks them one after another, and gives back those that follow a failure. It returns the
+// messages that are left, which are the last of their keys.
+func (c *consumer) handleInTurn(got []held) (left []held) {
+	failed := map[string]bool{}
+	for i, h := range got {
+		key := string(h.delivery.Key)
+		switch {
+		case failed[key]:
+			c.apply(h, private.Action{Op: private.OpRelease})
+		case !slices.ContainsFunc(got[i+1:], func(next held) bool { return string(next.delivery.Key) == key }):
+			left = append(left, h)
+		case c.node.run.w.Chance(1, 6):
+			c.apply(h, private.Action{Op: pick(c.node.run.w, private.OpNack, private.OpRelease)})
+			failed[key] = true
+		default:
+			failed[key] = c.ack(h) != nil
+		}
+	}
+	return left
 }
 
 // handle processes a message according to a behaviour drawn from the client mix.
@@ -115,13 +140,13 @@ func (c *consumer) settleTogether(hs []held) {
 	c.settleBatch(hs, private.OpAck)
 }
 
-func (c *consumer) ack(h held) { c.settle(h, private.OpAck, queue.Ack) }
+func (c *consumer) ack(h held) error { return c.settle(h, private.OpAck, queue.Ack) }
 
 // settle applies op to one message with the given call.
-func (c *consumer) settle(h held, op private.AckOp, do func(queue, string, inflight.Handle) error) {
-	c.settleAll([]held{h}, op, func(q queue, topic string, handles []inflight.Handle) []error {
+func (c *consumer) settle(h held, op private.AckOp, do func(queue, string, inflight.Handle) error) error {
+	return c.settleAll([]held{h}, op, func(q queue, topic string, handles []inflight.Handle) []error {
 		return []error{do(q, topic, handles[0])}
-	})
+	})[0]
 }
 
 // settleBatch acks, extends or nacks many messages with one call.
@@ -131,29 +156,28 @@ func (c *consumer) settleBatch(hs []held, op private.AckOp) {
 	})
 }
 
-// settleAll sends one request that applies op to the held messages, and checks each outcome.
+// settleAll sends one request that applies op to the held messages, and returns each result as the
+// client sees it.
 func (c *consumer) settleAll(
 	hs []held, op private.AckOp, do func(queue, string, []inflight.Handle) []error,
-) {
+) []error {
 	c.node = c.node.next()
 	n, r := c.node, c.node.run
 	asked := r.w.Now()
-	handles := make([]inflight.Handle, len(hs))
+	handles, tell := make([]inflight.Handle, len(hs)), make([]func(error), len(hs))
 	for i, h := range hs {
-		handles[i] = h.handle
-		r.verify(r.messages.Intact(h.message, h.delivery))
+		handles[i], tell[i] = h.handle, r.tellSettling(h, op)
+		if !n.blackBox {
+			r.verify(r.messages.Intact(h.message, h.delivery))
+		}
 	}
 
-	var errs []error
+	errs := make([]error, len(hs))
 	boot := n.boots
 	got := n.call("settle", 20*time.Second, func(eng *engine.Internals) {
-		end := n.inBudget(c.spec.Name)
-		returned := n.check.SettleBegins()
+		returned := c.beginSettle(hs)
 		errs = do(n.front(eng), c.spec.Name, handles)
 		returned()
-		if !slices.ContainsFunc(hs, func(h held) bool { return h.needsSetting }) {
-			end()
-		}
 		for i, err := range errs {
 			r.logSettled(string(settleOpsInHistory[op]), c.spec.Name, handles[i], err)
 			if err == nil && op == private.OpAck && boot == n.boots {
@@ -161,8 +185,28 @@ func (c *consumer) settleAll(
 			}
 		}
 	})
-	for i := 0; got == responded && i < len(hs); i++ {
-		c.settled(hs[i], op, errs[i], asked)
+	results := make([]error, len(hs))
+	for i, h := range hs {
+		results[i] = got.result(errs[i])
+		if tell[i](results[i]); got == responded {
+			c.settled(h, op, errs[i], asked)
+		}
+	}
+	return results
+}
+
+// beginSettle is like consumeCall.beginChecks, for a call on leases.
+func (c *consumer) beginSettle(hs []held) (returned func()) {
+	n := c.node
+	if n.blackBox {
+		return func() {}
+	}
+	inBudget, ended := n.inBudget(c.spec.Name), n.check.SettleBegins()
+	return func() {
+		ended()
+		if !slices.ContainsFunc(hs, func(h held) bool { return h.needsSetting }) {
+			inBudget()
+		}
 	}
 }
 
@@ -178,7 +222,7 @@ func (c *consumer) settled(h held, op private.AckOp, err error, asked env.Instan
 		if op == private.OpAck {
 			r.messages.Acked(h.message)
 		}
-	case errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrLeaseGone):
+	case n.blackBox, errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrLeaseGone):
 	case errors.Is(err, engine.ErrNoDeadLetterTopic), r.stillPlain(c.spec.Name, err):
 	case errors.Is(err, engine.ErrInvalid) && h.needsSetting && r.plan.Retention > 0:
 		// A delay beyond the retention was refused.
@@ -198,7 +242,9 @@ func (c *consumer) settled(h held, op private.AckOp, err error, asked env.Instan
 func (c *consumer) ackLocally(eng *engine.Internals, h held) error {
 	n := c.node
 	asked, boot := n.run.w.Now(), n.boots
+	responded := n.run.tellSettling(h, private.OpAck)
 	err := n.front(eng).Ack(c.spec.Name, h.handle) // the history ignores a redrive's ack
+	responded(err)
 	if boot != n.boots {
 		return err
 	}

@@ -17,8 +17,9 @@ import (
 func (n *node) topicsLoop() {
 	r := n.run
 	var consumers []*consumer
-	for topic := range r.plan.consumed() {
-		consumers = append(consumers, n.newConsumer(topic))
+	all := r.consumedTopics()
+	for _, spec := range all[:min(len(all), 2*fewChildren)] {
+		consumers = append(consumers, n.consumerOf(spec))
 	}
 	for !r.stopping {
 		n = n.next()

@@ -21,6 +21,10 @@ import (
 // the parent's partitions, and crashes nodes in the middle of a copy. check.Children checks that
 // each child gets the messages that it is owed, and duplicates only for a cause (INV-33).
 
+func init() {
+	registerInCluster((*run).followed, withChildren)
+}
+
 // fanoutOperator attaches, changes and detaches children of the first topic.
 type fanoutOperator struct {
 	*clusterRun

@@ -66,30 +66,19 @@ func (n *node) site() string {
 
 // next returns the node for a client's next call, given that its last call went to n.
 func (n *node) next() *node {
-	f := n.run.cluster
-	if f == nil {
-		return n
-	}
-	down := n.engine == nil
-	if down || (!f.staying && percent(f.w, f.plan.Cluster.Roam)) {
-		return f.anyNode()
+	r := n.run
+	if r.cluster != nil && (n.engine == nil || !r.staying && percent(r.w, r.plan.Cluster.Roam)) {
+		return r.anyNode()
 	}
 	return n
 }
 
-// sweep consumes one batch and acks it. It reports whether there was a message.
-func (c *consumer) sweep(wait time.Duration) bool {
-	c.node = c.node.next()
-	q := c.newCall(wait)
-	q.count = c.node.run.size(consumeBatch, 30)
-	if c.node.call("consume", wait+time.Minute, q.ask) != responded {
-		return false
+// anyPeer picks a node that has the same topics as n.
+func (n *node) anyPeer() *node {
+	if n.run.cluster == nil {
+		return n
 	}
-	got := c.accept(q)
-	if len(got) > 0 {
-		c.settleBatch(got, private.OpAck)
-	}
-	return len(got) > 0
+	return n.run.anyNode()
 }
 
 // knows finds out whether a member can serve a request without the metastore's leader. Such a
@@ -145,10 +134,15 @@ func (f *clusterRun) rollTime(messages []engine.Message) (d time.Duration) {
 // promptly, whatever has happened to its peers (INV-31, AVL-02, AVL-03).
 func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Message) error {
 	f, topic := n.run.cluster, messages[0].Topic
+	if n.blackBox {
+		return send(n.front(eng), messages)
+	}
 	responded := n.check.Producing(ids)
 	if f == nil {
 		err := send(n.front(eng), messages)
-		responded(err)
+		if responded(err); err == nil {
+			n.check.AcceptedAs(topic, ids)
+		}
 		return err
 	}
 	start := f.e.Now()
@@ -165,6 +159,7 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	took := f.e.Now().Sub(start)
 	if err == nil {
 		sending.Accepted(ids, sure && n.member.MembershipValid() && took < time.Second)
+		n.check.AcceptedAs(topic, ids)
 		f.orphaned = f.orphaned || 2*f.serving() <= len(f.present())
 	}
 	me, _ := n.member.State().Member(n.name)

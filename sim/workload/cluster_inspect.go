@@ -14,6 +14,10 @@ import (
 // topics and the status of members. During the traffic, reports must always be well formed, and
 // must be true unless there is a fault. After the drain they must be exact (OBS-11).
 
+func init() {
+	registerInCluster((*run).followed, withDashboard)
+}
+
 // withDashboard polls the reports until the traffic ends, in the runs that have that feature.
 func withDashboard(f *clusterRun) (p part) {
 	if !f.has(dashboard) {

@@ -27,6 +27,11 @@ import (
 // A move copies a partition from its source to its target, freezes it for the last records, and
 // then switches the owner. If the source dies, the target's incomplete copy is eventually promoted.
 
+func init() {
+	registerInCluster(func(r *run) bool { return len(r.nodes) > 1 }, members)
+	registerInCluster((*run).followed, freezes)
+}
+
 // maxNodes limits the size of a simulated cluster.
 const maxNodes = 6
 
@@ -165,7 +170,7 @@ func (f *clusterRun) recallAtLastReport(n *node) {
 
 	endOutage := func() {}
 	if reported {
-		f.check.Goal("a decommission was cancelled during the last report")
+		f.goal("a decommission was cancelled during the last report")
 		f.cancelDecommission(n)
 	}
 	if reported && !f.stopping && !n.gone && f.w.Chance(2, 3) && f.mayStrike() {
@@ -340,13 +345,13 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 	}
 	if f.quorum.Volume(n.m) == volume {
 		f.w.Notef(sim.FaultLine, "nemesis: %s was removed and is shut down", n.name)
-		f.check.Goal("a node was decommissioned")
+		f.goal("a node was decommissioned")
 		f.faultEverywhere(check.Membership)()
 		n.gone = true
 		n.m.PowerLoss()
 		n.check.Retire()
 		if n.forgotten && m.Dead {
-			f.check.Goal("a node was forgotten")
+			f.goal("a node was forgotten")
 			f.destroy(n)
 		}
 	}
@@ -403,13 +408,13 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 	from := f.named(all.Of(partition).Owner)
 	to := f.other(from)
 	f.beginMove(topic, partition, to)
-	if !from.blackBox && topic == f.plan.Topics[0].Name && int(partition) < f.plan.Topics[0].Partitions {
+	if topic == f.plan.Topics[0].Name && int(partition) < f.plan.Topics[0].Partitions {
 		f.clients.Go("producer", func() { f.trickle(from, partition) })
 	}
 	f.intoTheMove()
 	switch {
 	case !f.w.Chance(3, 4):
-	case f.service != nil && f.w.Chance(1, 2): // no fault, so nothing excuses a lost lease
+	case f.plan.service() != "" && f.w.Chance(1, 2): // no fault, so nothing excuses a lost lease
 	case f.w.Chance(9, 10):
 		name := pick(f.w, "down", "down", "isolate", "one way", "pause", "replica", "disk", "wipe",
 			"decommission")
@@ -499,7 +504,7 @@ func (f *clusterRun) sourceAway() {
 	to := f.other(from)
 	f.awaitStored(time.Minute, f.send(from, 0, 5))
 	c := from.newConsumer(0)
-	held := c.receiveOnce(0)
+	held := c.take(0, 0, 0)
 
 	// Sometimes keep the source from freezing the partition, so that it commits and acks more
 	// records after the target has made its copy. Despite the promotion, children must get all of
@@ -546,7 +551,7 @@ func (f *clusterRun) sourceAway() {
 		fate = "S-44 lost"
 	}
 	if a := f.quorum.State().Placement(c.spec.Name).Of(0); a.Owner == to.name && a.TruncatedIn == a.Epoch {
-		f.check.Goal(fate)
+		f.goal(fate)
 	}
 }
 

@@ -68,35 +68,16 @@ func (f *clusterRun) registerNode(n *node) {
 		by := pick(f.w, 0, time.Hour, -time.Hour)
 		n.m.JumpWall(by)
 		if time.Duration(n.m.Wall()-f.nodes[0].m.Wall()).Abs() > 59*time.Minute {
-			f.check.Goal("S-32")
+			f.goal("S-32")
 		}
 	}
-}
-
-// switchOn boots a node and reboots it whenever its process exits.
-func (f *clusterRun) switchOn(n *node) {
-	f.w.Go(n.name+" supervisor", func() {
-		for !n.gone {
-			f.wearCursors(n)
-			n.boot()
-			n.proc.Wait()
-			n.engine = nil
-			f.e.Sleep(n.downtime())
-			for n.held > 0 && !n.gone {
-				n.released = f.e.NewEvent()
-				n.released.Wait()
-			}
-		}
-	})
 }
 
 // join starts one more node.
 func (f *clusterRun) join() *node {
 	f.addNode(fmt.Sprintf("n%d", len(f.nodes)+1))
 	n := f.nodes[len(f.nodes)-1]
-	// With topicsMade, some strikes start consumers of the kind that client_consumer.go has. Runs
-	// with replicas and serviceRuns have clients of their own, and must not get those.
-	n.topicsMade = f.replicas == nil && f.service == nil
+	n.topicsMade = true
 	f.registerNode(n)
 	f.check.Fault(check.Membership, n.name)()
 	f.switchOn(n)
@@ -122,7 +103,7 @@ func (f *clusterRun) wipe(n *node) {
 	f.destroy(n)
 	n.m.Wipe()
 	f.renew(n)
-	f.check.Goal("a volume was wiped")
+	f.goal("a volume was wiped")
 }
 
 // renew tells the checkers that a node has a new volume.
@@ -144,13 +125,6 @@ func (f *clusterRun) destroy(n *node) {
 		f.replicas.volumeLost(n)
 	}
 }
-
-// present returns the nodes that have not left permanently.
-func (f *clusterRun) present() []*node {
-	return slices.DeleteFunc(slices.Clone(f.nodes), func(n *node) bool { return n.gone })
-}
-
-func (f *clusterRun) anyNode() *node { return pick(f.w, f.present()...) }
 
 // other picks a random node other than n.
 func (f *clusterRun) other(n *node) *node {
@@ -236,7 +210,7 @@ func (n *node) close(eng *engine.Internals) error {
 		defer n.closeStore()
 		return eng.Close()
 	}
-	if q := n.run.served[eng]; q != nil && n.run.service != nil {
+	if q := n.run.served[eng]; q != nil && n.run.plan.service() != "" {
 		q.Drain()
 	}
 	err := n.member.Close()

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	clusternode "narad/cluster/node"
@@ -15,6 +16,10 @@ import (
 // This file has the operator who creates, alters, purges and deletes topics at any node of a
 // cluster. The changes to one name must be linearizable, and a change may fail only because of a
 // fault (AVL-01).
+
+func init() {
+	registerInCluster((*run).followed, func(f *clusterRun) part { return part{traffic: f.operate} })
+}
 
 // changeTimeout is longer than any topic change takes.
 const changeTimeout = 3 * time.Minute
@@ -34,17 +39,24 @@ func (f *clusterRun) operate() {
 	}
 }
 
-// createTopics creates the plan's missing topics. No fault may be active.
+// createTopics creates the run's missing topics. No fault may be active.
 func (f *clusterRun) createTopics() {
-	for _, spec := range f.plan.Topics {
-		create := func() (missing string) {
-			_, exists := f.quorum.State().Topic(spec.Name)
-			if exists || f.create(f.anyNode(), spec) {
-				return ""
+	// A dead-letter topic must exist before the topic that names it. Topics with one copy come
+	// first, because they must not start any Raft group (REP-01).
+	all := f.topics()
+	slices.Reverse(all)
+	slices.SortStableFunc(all, func(a, b engine.TopicSpec) int { return a.Replicas - b.Replicas })
+	for _, spec := range all {
+		f.await("AVL-01", "could not create a topic despite having no faults", changeTimeout, func() string {
+			switch _, exists := f.recorders[0].metadata().Topic(spec.Name); {
+			case exists:
+			case !f.followed():
+				f.ensureTopic(spec)
+			case !f.create(f.anyNode(), spec):
+				return spec.Name
 			}
-			return spec.Name
-		}
-		f.await("AVL-01", "could not create a topic despite having no faults", changeTimeout, create)
+			return ""
+		})
 	}
 	for _, n := range f.nodes {
 		n.topicsMade = true
@@ -146,7 +158,7 @@ func (f *clusterRun) change(
 	default:
 		f.check.Announced(t)
 	}
-	f.topics.of(name).Add(0, op, out, int64(asked), ret)
+	n.history.lifecycles.of(name).Add(0, op, out, int64(asked), ret)
 	return out.Result != model.TopicUnknown
 }
 

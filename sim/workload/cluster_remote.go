@@ -22,6 +22,10 @@ import (
 // cluster, which is slow, refuses requests and loses responses. cluster_remote_admin.go has the
 // operator of the link, and cluster_remote_repeats.go the check for duplicates.
 
+func init() {
+	registerInCluster(always, withRemoteChild)
+}
+
 // remoteCluster models the HTTP API of another cluster, to which a remote child copies the first
 // topic from its earliest offset. It must receive every record that the parent still has, and a
 // record twice only for a cause (INV-33).
@@ -105,7 +109,7 @@ func withRemoteChild(f *clusterRun) part {
 		sources:    map[dispatch.Address]*remoteSource{},
 		troubledAt: map[*check.Node]env.Instant{},
 	}
-	if f.replicas == nil {
+	if f.followed() {
 		c.proxied, c.heldBytes = f.w.Chance(1, 2), pick[int64](f.w, 0, 0, 1)
 		c.latency = pick(f.w, remoteLatency, 600*time.Millisecond, 1500*time.Millisecond)
 	}
@@ -134,6 +138,9 @@ func withRemoteChild(f *clusterRun) part {
 		for i, a := range after.Placement(c.parent).All() {
 			c.source(parent.ID, i).lineages[a.Owner] = a.TruncatedIn
 		}
+	}
+	if !f.followed() { // check.Replicas judges what arrives
+		return part{Observer: check.Observer{Committed: committed}}
 	}
 	return part{
 		Observer: check.Observer{
@@ -312,7 +319,7 @@ func (c *remoteCluster) rejects(m remoteMessage) bool {
 func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bool) {
 	if r := c.replicas; r != nil {
 		id, _ := check.MessageID(m.Payload) // the judge compares the whole payload
-		r.report(r.judge.Shipped(remoteName, id, m.Payload))
+		r.verify(r.judge.Shipped(remoteName, id, m.Payload))
 		return
 	}
 	id, copies, err := c.messages.Produced(c.parent, m.Key, m.Payload)

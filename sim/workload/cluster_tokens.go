@@ -123,6 +123,6 @@ func (f *clusterRun) lostNotification() {
 	})
 	defer end()
 	if f.servedWithin(consume.Refresh, faultFree, served) && faultFree {
-		f.check.Goal(goal)
+		f.goal(goal)
 	}
 }

@@ -1,19 +1,29 @@
 package workload
 
 import (
+	"cmp"
+	"fmt"
 	"time"
 
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/sim"
-	"narad/sim/model"
 )
 
-// This file has the phases that follow the traffic on single nodes: healing, the drain and a
-// graceful restart. Once the faults have ended, every accepted message must be delivered and acked
-// within a time limit (INV-02), and no acked message may return after the restart (INV-10).
+// This file has the phases that follow the traffic: the healing and the drain. Once the faults have
+// ended, every accepted message must be delivered and acked within a time limit (INV-02).
 
-// heal ends all faults: from now on every request must succeed.
+// heal ends all faults, and waits until a cluster has recovered. From now on every request must
+// succeed.
 func (r *run) heal() {
+	r.clearFaults()
+	if f := r.cluster; f != nil {
+		f.awaitRecovery()
+	}
+}
+
+// clearFaults ends the faults of the machines and of the scheduler.
+func (r *run) clearFaults() {
 	r.draining = true
 	r.w.Linger("", 0)
 	for _, n := range r.nodes {
@@ -53,36 +63,81 @@ func (n *node) needsRestart() bool {
 	return n.faulted && (n.engine == nil || n.changeFailed || n.check.Latched())
 }
 
-// drain consumes and acks until no message is left. On timeout it fails the run and returns false.
-func (r *run) drain() bool {
-	tried, _, _, _ := r.messages.Counts()
-	limit := r.drainLimit(tried)
-	end := r.e.Now().Add(limit)
-	for _, n := range r.nodes {
-		for topic := range r.plan.Topics {
-			r.clients.Go(n.name+" drainer", func() { n.drainLoop(topic) })
-		}
-	}
-
-	for {
-		pending := r.undrained()
-		if pending == "" {
-			break
-		}
-		if r.e.Now() > end {
-			r.fail("INV-02", "not everything was delivered and acked %v after the faults were healed: %s",
-				limit, pending)
-			return false
-		}
-		r.e.Sleep(100 * time.Millisecond)
-	}
+// drain consumes and acks until no message is left.
+func (r *run) drain() {
+	r.drainUntil(r.pending)
 	r.drainedPlan()
-	r.drained = true
-	r.clients.Wait()
-	return true
 }
 
-// undrained describes what a drain still has to wait for on each node, or returns "".
+// drainUntil consumes from all topics until pending returns "".
+func (r *run) drainUntil(pending func() string) {
+	r.drained = false
+	for _, n := range r.sites() {
+		for _, spec := range r.topics() {
+			r.clients.Go(n.name+" drainer", n.consumerOf(spec).drainLoop)
+		}
+	}
+	r.startAll("drainer", func(p *part) func() { return p.drain })
+
+	rule := "INV-02"
+	if r.plan.hasReplicas() {
+		rule = "REP-02"
+	}
+	limit := r.drainLimit(r.messages.Len()) + r.copyTime()
+	r.await(rule, "not everything was delivered and acked", limit, pending)
+	r.drained = true
+	r.clients.Wait()
+}
+
+// drainLoop is a well-behaved consumer: it acks every message at once, until the drain is over and
+// nothing more is ready.
+func (c *consumer) drainLoop() {
+	r := c.node.run
+	for {
+		over, wait := r.drained, time.Second
+		if over {
+			wait = 0
+		}
+		switch {
+		case c.sweep(wait):
+		case over:
+			return
+		default:
+			r.e.Sleep(20 * time.Millisecond)
+		}
+	}
+}
+
+// copyTime returns how long throttled moves may take. All of a node's moves share its rate, and at
+// worst every record leaves one node.
+func (r *run) copyTime() time.Duration {
+	if r.cluster == nil || r.plan.Cluster.MoveRate == 0 {
+		return 0
+	}
+	return time.Duration(r.cluster.check.StoredBytes/r.plan.Cluster.MoveRate) * time.Second
+}
+
+// pending describes the first thing that a drain still has to wait for, or returns "".
+func (r *run) pending() (why string) {
+	switch f := r.cluster; {
+	case f == nil:
+		why = r.undrained()
+	case r.followed():
+		why = f.check.Pending()
+	}
+	for _, p := range r.parts {
+		if why == "" && p.pending != nil {
+			why = p.pending()
+		}
+	}
+	// In a cluster, a message may be on its way between two drained nodes.
+	if why == "" && r.cluster != nil {
+		why = r.recorders[0].missing(topicNames(r.topics())...)
+	}
+	return why
+}
+
+// undrained describes the work that single nodes have left, or returns "".
 func (r *run) undrained() string {
 	pending := ""
 	for _, n := range r.nodes {
@@ -96,66 +151,33 @@ func (r *run) undrained() string {
 	return pending
 }
 
-// drainLoop is a well-behaved consumer: it acks every message at once, until the drain is over.
-func (n *node) drainLoop(topic int) {
-	c := n.newConsumer(topic)
-	for !n.run.drained {
-		got := c.receiveOnce(2 * time.Second)
-		for _, h := range got {
-			c.ack(h)
-		}
-		if len(got) == 0 {
-			n.run.e.Sleep(20 * time.Millisecond)
-		}
+// unfinished describes a topic that reports open messages, or returns "". A drain that waits for
+// this also gets the messages that nobody was promised, such as those of unanswered produces.
+func (r *run) unfinished() (why string) {
+	for _, spec := range r.topics() {
+		why = cmp.Or(why, r.hasOpen(spec.Name, 0))
 	}
+	return why
 }
 
-// receiveOnce makes one consume that neither disconnects nor asks for a batch.
-func (c *consumer) receiveOnce(wait time.Duration) []held {
-	q := c.newCall(wait)
-	if c.node.call("consume", wait+time.Minute, q.ask) != responded {
-		return nil
-	}
-	return c.accept(q)
-}
-
-// restartQuietly restarts every node gracefully. No acked message may be redelivered afterwards
-// (REC-07).
-func (r *run) restartQuietly() {
-	for _, n := range r.nodes {
-		n.stopped = true
-		if !n.stopGracefully() {
-			r.fail("INV-10", "%s did not stop gracefully within a minute", n)
-			return
-		}
-		n.boot()
-		for n.engine == nil {
-			r.e.Sleep(10 * time.Millisecond)
-		}
-		for topic := range r.plan.Topics {
-			n.nothingLeft(topic)
-		}
-	}
-}
-
-// nothingLeft consumes a topic's remaining messages, and fails the run if one was acked before. A
-// message that was never acked is legitimate: a produce whose client disconnected may have been
-// stored after the drain. It is acked now.
-func (n *node) nothingLeft(topic int) {
-	c := n.newConsumer(topic)
-	for p := range c.spec.Partitions {
-		c.partition = int32(p)
-		key := engine.Key{Topic: c.spec.Name, Partition: c.partition}
-		for got := c.receiveOnce(0); len(got) > 0; got = c.receiveOnce(0) {
-			for _, h := range got {
-				if n.check.WasAcked(key, h.handle.Offset) {
-					n.run.fail("INV-10",
-						"%s: after a graceful restart of a drained node, offset %d of %s/%d was redelivered",
-						n, model.Offset(h.handle.Offset), key.Topic, p)
-					return
-				}
-				c.ack(h)
+// hasOpen returns "" if a topic reports exactly this many open messages, and else what it reports.
+func (r *run) hasOpen(topic string, want int) string {
+	var open int64
+	err := r.anyNode().try("statistics", func(b *clusternode.Node) error {
+		stats, err := b.TopicStats(topic, engine.AnyPartition)
+		for _, p := range stats.Partitions {
+			if p.Missing != "" || !p.ConsumerKnown {
+				return engine.ErrUnavailable
 			}
+			open += p.Waiting + p.Delayed + p.Dying + int64(p.Leases)
 		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return fmt.Sprintf("%s cannot be counted: %v", topic, err)
+	case open != int64(want):
+		return fmt.Sprintf("%s has %d open messages instead of %d", topic, open, want)
 	}
+	return ""
 }

@@ -16,10 +16,14 @@ import (
 // strike picks its parameters at random, lasts about as long as it is told, and ends by itself. It
 // also tells the checkers what it does, so that they can waive the errors that it explains.
 
+func init() {
+	registerInCluster(always, func(f *clusterRun) part { return part{traffic: f.nemesis} })
+	registerInCluster((*run).followed, strikeAfterChanges)
+}
+
 // nemesis makes the plan's number of strikes, spread over the traffic. It prefers the metastore's
 // leader as a target.
 func (f *clusterRun) nemesis() {
-	f.clients.Go("nemesis", f.tearWrites)
 	for range f.plan.Crashes {
 		f.e.Sleep(f.randomWait(3 * f.plan.Traffic / time.Duration(2*f.plan.Crashes+2)))
 		if f.stopping || !f.mayStrike() {
@@ -214,7 +218,7 @@ func (f *clusterRun) breakDisk(n *node) (end func()) {
 func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	kind := pick(f.w, faultKinds...)
 	// Most guarantees of these runs depend on the ledgers, so hit those often.
-	if f.service != nil && f.w.Chance(1, 2) {
+	if f.plan.service() != "" && f.w.Chance(1, 2) {
 		kind = ledgerFaults
 	}
 	if f.plan.Lasting {
@@ -227,7 +231,7 @@ func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	n.m.SetFaults(plan)
 	f.during(d, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults)
 	// Crash at once, before a retry can repeat the write that has failed.
-	if f.service != nil && f.w.Chance(1, 2) {
+	if f.plan.service() != "" && f.w.Chance(1, 2) {
 		f.inflict("crash", n, 0)
 	}
 }
@@ -254,9 +258,7 @@ func (f *clusterRun) failTopic(n *node) (end func()) {
 			ends = append(ends, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults, f.breakDisk(n))
 		}
 	}
-	if !n.blackBox {
-		f.send(n, 0, 1)
-	}
+	f.send(n, 0, 1)
 	return func() { callAll(ends) }
 }
 

@@ -18,6 +18,12 @@ import (
 // failing calls at a random rate, a period can aim faults at single calls that are too rare to be
 // hit by chance. Clients may get errors meanwhile, but no accepted message may be lost.
 
+func init() {
+	registerLocalLoop("faults", func(p *plan) bool { return p.FaultGap > 0 }, (*node).faultWindows)
+	registerLocalLoop("lookup errors",
+		func(p *plan) bool { return p.LookupErrors }, (*node).lookupErrors)
+}
+
 // diskFaults injects periods of disk faults that the delivery contract must survive. Each run
 // enables a subset of the fault kinds.
 func diskFaults(w *sim.World, p *plan) {

@@ -99,8 +99,7 @@ func (n *node) changeMeanwhile() {
 	if r.stopping || !n.topicsMade {
 		return
 	}
-	r.nextID++
-	o, spec := &operator{node: n, id: r.nextID}, pick(r.w, r.plan.Topics...)
+	o, spec := &operator{node: n, id: r.newClientID()}, pick(r.w, r.plan.Topics...)
 	r.clients.Go(n.name+" operator", func() {
 		if r.w.Chance(1, 3) && n.growing != spec.Name {
 			n.recreating++

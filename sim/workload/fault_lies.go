@@ -24,6 +24,10 @@ import (
 // The run ends there. Until then everything is checked, except that a disk that has lied waives all
 // but the anyDiskInvariants.
 
+func init() {
+	registerLocalLoop("lies", func(p *plan) bool { return p.Lies > 0 }, (*node).lieLoop)
+}
+
 // garbage lets a power loss leave arbitrary bytes in sectors that had no durable contents
 // (violating D5).
 func garbage(w *sim.World, p *plan) {

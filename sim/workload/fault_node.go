@@ -13,6 +13,15 @@ import (
 // fault seldom hits a narrow window, so most of these are aimed: at a point, at a sync, or at a
 // stop while acks or consumes are in progress. A graceful stop must keep every ack (INV-10).
 
+func init() {
+	registerLocalLoop("nemesis", everyPlan, (*node).nemesis)
+	registerLocalLoop("interrupter",
+		func(p *plan) bool { return p.Interrupts && p.Crashes > 0 }, (*node).interruptLoop)
+	register(func(r *run) bool { return isSingle(r) || r.plan.service() != "" }, func(r *run) part {
+		return part{lastFaults: r.nodes[0].crashIfSpared}
+	})
+}
+
 // nemesis crashes, pauses and stops one node until the traffic ends. It begins with a process
 // crash, so that every seed has one.
 func (n *node) nemesis() {

@@ -20,6 +20,10 @@ import (
 // pages. The checkers are told exactly which frames were hit. The node may lose the messages in
 // those frames, and must deliver all others.
 
+func init() {
+	registerLocalLoop("rot", func(p *plan) bool { return p.Rot > 0 }, (*node).rotLoop)
+}
+
 // rot occasionally flips a bit in a stored frame, permanently. Only that frame's messages may be
 // lost (LOG-11, LOG-12). In some runs a page becomes unreadable too, and costs the frames in it.
 func rot(w *sim.World, p *plan) {

@@ -16,6 +16,11 @@ import (
 // can recognize a duplicate, so they wait in a dedup log. No message may be lost, and the node must
 // recover without a restart.
 
+func init() {
+	registerLocalLoop("stuck partitions",
+		func(p *plan) bool { return p.Stuck > 0 }, (*node).stuckLoop)
+}
+
 // stuck makes one partition after another fail every operation, for long enough that the engine
 // reroutes its messages. Sometimes all of a topic's partitions fail, so that messages are spilled.
 // The other partitions must keep working, with and without restarts.
@@ -104,18 +109,16 @@ func (n *node) stuckLoop() {
 
 // producePinned sends a partition a few messages at once.
 func (n *node) producePinned(spec engine.TopicSpec, partition int32) {
-	var ids []int
-	var messages []engine.Message
-	for range n.run.batchOf(3) {
+	batch := make([]engine.Message, n.run.batchOf(3))
+	for i := range batch {
 		id, m := n.newMessage(spec)
-		m.Key = nil
-		m.Partition = engine.Pin(partition)
+		m.Key, m.Partition = nil, engine.Pin(partition)
 		if n.run.isTracked(spec) {
-			n.addAttributes(id, &m)
+			n.addAttributes(id, spec, &m)
 		}
-		ids, messages = append(ids, id), append(messages, m)
+		batch[i] = m
 	}
-	n.produce(ids, messages)
+	n.produce(batch...)
 }
 
 // recoverUnderDrain ends a partition's faults at the instant at which its spill log retries it. The

@@ -97,7 +97,7 @@ func TestHealRestartsNodeThatLatchesLate(t *testing.T) {
 		})
 		syncing.Wait()
 		r.e.Sleep(time.Millisecond)
-		r.heal()
+		r.clearFaults()
 		r.e.Sleep(10 * time.Second)
 		r.w.Stop()
 	})

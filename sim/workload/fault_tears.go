@@ -14,6 +14,10 @@ import (
 // writes. Recovery must treat what they leave as the end of a log, and not report it as damage
 // (INV-37).
 
+func init() {
+	register(always, func(r *run) part { return part{traffic: r.tearWrites} })
+}
+
 // tearPlace is a kind of write: its kind of file, and the magnitude of its size.
 type tearPlace struct {
 	file string
@@ -79,8 +83,8 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 
 // mayBeDamaged reports whether anything other than a node may have changed a file. The scripts that
 // follow the traffic edit files without recording it, so this is true once the faults have been
-// healed, except in a serviceRun.
+// healed, except in a service.
 func (r *run) mayBeDamaged() bool {
-	return r.draining && r.service == nil || r.worn || r.plan.hasRestores() ||
+	return r.draining && r.plan.service() == "" || r.worn || r.plan.hasRestores() ||
 		slices.ContainsFunc(r.nodes, func(n *node) bool { return n.garbage || n.m.Disk().Lied() })
 }

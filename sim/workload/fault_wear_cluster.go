@@ -14,6 +14,10 @@ import (
 // leave behind, and the cursors of child topics. As on a single node (see fault_wear.go), no
 // checker waives anything for that.
 
+func init() {
+	registerInCluster((*run).followed, withWear)
+}
+
 // withWear decides whether the run has such damage.
 func withWear(f *clusterRun) (p part) {
 	f.wears = f.w.Chance(1, 3)
@@ -30,7 +34,7 @@ func (f *clusterRun) beforeFileCall(n *node, op sim.Op, file string) {
 	case op == sim.OpOpen && f.wears && f.isSuperfluous(file) && f.w.Chance(1, 2):
 		files := slices.DeleteFunc(filesUnder(n.m.Disk(), file), func(f diskFile) bool { return f.dir })
 		if len(files) > 0 && n.spoil(pick(f.w, files...)) {
-			f.check.Goal("a leftover copy was damaged")
+			f.goal("a leftover copy was damaged")
 		}
 	}
 }
@@ -59,7 +63,7 @@ func (f *clusterRun) wearCursors(n *node) {
 	for _, file := range filesUnder(n.m.Disk(), "data/topics/"+f.plan.Topics[0].Name) {
 		isOurs := path.Base(file.path) == topicdir.CursorsName && isPartitionDir(path.Dir(file.path))
 		if isOurs && f.w.Chance(1, 2) && n.spoil(file) {
-			f.check.Goal("a cursor file was damaged")
+			f.goal("a cursor file was damaged")
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/sim/check"
 	"narad/sim/history"
 	"narad/sim/model"
 )
@@ -26,7 +27,9 @@ type recorder struct {
 	nodes []*node
 	settingsLog
 	faultLog
-	batches int // the requests so far that had several messages
+	lifecycles topicHistories
+	pauses     *check.Pauses
+	batches    int // the requests so far that had several messages
 }
 
 // settingsLog is what a recorder knows of the metadata. The recorder is not notified of changes. It
@@ -59,6 +62,7 @@ type metadataChange struct {
 func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
 	if r.plan.Cluster == nil || len(r.recorders) == 0 {
 		h := &recorder{run: r}
+		h.pauses = &check.Pauses{Messages: r.messages, Metadata: h.metadata}
 		h.Nodes = 1
 		if r.plan.Cluster != nil {
 			h.Nodes = r.plan.Machines
@@ -268,10 +272,10 @@ func (h *recorder) drained(topics ...string) {
 	}
 }
 
-// drainedPlan records a drain of the plan's topics.
+// drainedPlan records a drain of the run's topics.
 func (r *run) drainedPlan() {
 	for _, h := range r.recorders {
-		h.drained(topicNames(r.plan.Topics)...)
+		h.drained(topicNames(r.topics())...)
 	}
 }
 

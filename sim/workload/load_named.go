@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -16,9 +15,11 @@ import (
 	"narad/sim/check"
 )
 
-// This file has the workload for an operator's actions on single messages, which are named by the
+// This file adds an operator's actions on single messages, which are named by the
 // entries of a listing. The actions race with workers, and each crash strike comes just after or
 // during a deletion, which it must not undo once it is confirmed.
+
+func init() { registerInCluster(using(namedActions), withNamedActions) }
 
 // NamedProfile has operators list, delete, run, dead-letter and redrive the messages of a plain,
 // tracked or ordered topic while workers consume it, under the faults of fault_table.go. Its seeds
@@ -52,20 +53,12 @@ const outlastsRun = 24 * time.Hour
 // namedPlan returns the plan of a run with namedActions. A tracked topic gets a second topic for
 // its dead letters.
 func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
-	p := plan{
-		Mix:          []string{string(namedActions)},
-		Machines:     3,
-		Policy:       policy,
-		Segment:      pick[int64](w, 64<<20, 1<<12),
-		Traffic:      pick(w, 20*time.Second, 45*time.Second),
-		Interval:     time.Second,
-		Tick:         100 * time.Millisecond,
-		Consumers:    1 + w.Choose(2),
-		Think:        pick(w, 3*time.Second, 500*time.Millisecond),
-		IdleAfter:    pick(w, 0, 0, time.Second),
-		LimitDivisor: pick(w, 0, 1<<10),
-		Tracked:      trackedPlan{Entries: pick(w, 8, 8, 64)},
-	}
+	p := servicePlan(w, namedActions, policy, 3)
+	p.Consumers, p.Keys, p.LimitDivisor = 1+w.Choose(2), 6, pick(w, 0, 1<<10)
+	p.Think, p.Pause, p.Wait = 2*time.Second, pick(w, 3*time.Second, 500*time.Millisecond), 0
+	p.Clients = clientMix{Hold: 50, Late: 5, Forget: 5, Nack: 20, Batch: 80, Retry: 40}
+	p.Clients.Once = true // a retry could bring back a message that an operator has deleted
+	p.Tracked.Horizon = pick(w, outlastsRun, 40*time.Second)
 	p.Policy.Linger, p.Policy.LingerFor = pick(w, "", deletionPoint, pick(w, trackedPoints...)), 60*time.Millisecond
 	spec := engine.TopicSpec{Name: "jobs", Partitions: 1 + w.Choose(2), Visibility: 3 * time.Second}
 	spec.DeleteAcked = w.Chance(1, 3)
@@ -84,6 +77,7 @@ func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
 	p.Topics = []engine.TopicSpec{spec}
 	if spec.Name = "dead"; spec.Tracked {
 		p.Topics = append(p.Topics, spec)
+		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 1000, spec.Name
 	}
 	drawServiceFaults(w, &p, dedupSkew/2)
 	return p
@@ -91,34 +85,29 @@ func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
 
 // namedRun is the state of a run with namedActions.
 type namedRun struct {
-	*durableRun
+	*clusterRun
 	judge  *check.Named
 	listed map[string][]private.OpenMessage // by topic; any of them may have finished since
 }
 
-func (f *clusterRun) driveNamed() error {
-	r, d := f.run, f.newDurableRun()
-	n := &namedRun{durableRun: d, listed: map[string][]private.OpenMessage{}}
-	n.judge = &check.Named{Now: r.w.Now, Ordered: r.plan.Topics[0].Ordered}
-	n.judge.Dispatched = !n.judge.Ordered && !n.replicated()
-	n.judge.Outage, n.judge.MayHaveEndedLease = n.history.hadOutage, n.history.mayHaveEndedLease
-	r.counted = append(r.counted, n.judge.Checks)
-	d.beforeCrash = n.deleteBeforeCrash
-	if err := n.play(n.script); err != nil {
-		return err
+func withNamedActions(f *clusterRun) part {
+	h, ordered := f.recorders[0], f.plan.Topics[0].Ordered
+	n := &namedRun{clusterRun: f, listed: map[string][]private.OpenMessage{}, judge: &check.Named{
+		Now: f.w.Now, Ordered: ordered, Dispatched: !ordered && !f.plan.hasReplicas(),
+		Outage: h.hadOutage, MayHaveEndedLease: h.mayHaveEndedLease,
+	}}
+	f.counted = append(f.counted, n.judge.Checks)
+	f.beforeCrash = n.deleteBeforeCrash
+	f.skewClocks()
+	return part{
+		setUp:   func() { f.e.Sleep(5 * time.Second) }, // until the partitions are served
+		traffic: n.startOperators, heal: n.resend, drain: n.runDelayed, pending: n.pending,
+		verdict: n.judge.Verdict,
+		draft:   n.giveID, producing: n.producing, consumed: n.consumed, settling: n.settling,
 	}
-	return n.judge.Verdict()
 }
 
-func (n *namedRun) script() {
-	for i, spec := range slices.Backward(n.plan.Topics) {
-		if i == 0 && len(n.plan.Topics) > 1 {
-			spec.MaxDeliveries, spec.DeadLetterTopic = 1000, n.plan.Topics[1].Name
-		}
-		n.createTopic(spec)
-	}
-	n.e.Sleep(5 * time.Second) // until the partitions are served
-
+func (n *namedRun) startOperators() {
 	every := func(name string, gap time.Duration, step func()) {
 		n.clients.Go(name, func() {
 			for n.rest(gap) {
@@ -126,19 +115,11 @@ func (n *namedRun) script() {
 			}
 		})
 	}
-	n.startFaults()
-	every("producer", 3*time.Second, n.send)
 	every("repeater", time.Second, n.repeat)
 	every("resender", pick(n.w, 200*time.Millisecond, 10*time.Second), n.resend)
 	for range n.plan.Consumers {
-		every("worker", n.plan.Think, func() { n.work(n.plan.Topics[0]) })
 		every("operator", time.Second, n.operate)
 	}
-	n.e.Sleep(n.plan.Traffic)
-	n.heal()
-	n.e.Sleep(stepTimeout) // for calls that were given up on
-	n.resend()
-	n.drain()
 }
 
 // deleteBeforeCrash starts a deletion, and returns just after its response or in the middle of it.
@@ -152,21 +133,40 @@ func (n *namedRun) deleteBeforeCrash() {
 	answered.WaitUntil(pick(n.w, env.Forever, env.Forever, n.e.Now().Add(n.w.Duration(0, 30*time.Millisecond))))
 }
 
-func (n *namedRun) drawKey() []byte { return fmt.Append(nil, "k", n.w.Choose(6)) }
+func (n *namedRun) drawKey() []byte { return fmt.Append(nil, "key", n.w.Choose(n.plan.keys())) }
 
-func (n *namedRun) send() {
-	batch := make([]engine.Message, n.batchOf(pick(n.w, 1, 5, 10, 40)))
-	for i := range batch {
-		batch[i] = n.draft(0)
-		batch[i].Key = n.drawKey()
-		if n.plan.Topics[0].Tracked && n.w.Chance(1, 2) {
-			batch[i].ID = fmt.Sprint("id-", n.sent)
-		}
-		if percent(n.w, n.plan.Tracked.Delayed) {
-			batch[i].Delay = pick(n.w, outlastsRun, n.drawHide())
+// giveID gives every message a key, so that one with the same ID can be sent to its partition.
+func (n *namedRun) giveID(id int, m *engine.Message) {
+	m.Key, m.Partition = n.drawKey(), engine.PartitionSelector{}
+	if n.plan.Topics[0].Tracked && n.w.Chance(1, 2) {
+		m.ID = fmt.Sprint("id-", id)
+	}
+}
+
+func (n *namedRun) producing(_ *node, _ []int, batch []engine.Message) func(error) {
+	return func(err error) {
+		if err == nil {
+			n.judge.Accepted(batch)
 		}
 	}
-	n.produce(batch)
+}
+
+func (n *namedRun) consumed(q *consumeCall) {
+	for _, d := range q.deliveries {
+		n.verify(n.judge.Received(d, q.asked, n.plan.Topics[0].Visibility))
+	}
+}
+
+func (n *namedRun) settling(h held, op private.AckOp) func(error) {
+	n.judge.Settling(h.delivery, op)
+	return nil
+}
+
+// withIDOf returns a new message with the ID of an earlier one.
+func (n *namedRun) withIDOf(o *check.Original) engine.Message {
+	_, m := n.anyNode().newMessage(n.plan.Topics[0])
+	m.ID, m.Key = o.ID, o.Key
+	return m
 }
 
 // repeat sends a message with the ID of an earlier one, which must be dropped as a duplicate.
@@ -175,10 +175,10 @@ func (n *namedRun) repeat() {
 	if len(originals) == 0 {
 		return
 	}
-	o, m := pick(n.w, originals...), n.draft(0)
-	m.ID, m.Key = o.ID, o.Key
+	o := pick(n.w, originals...)
+	m := n.withIDOf(o)
 	accepted := n.judge.Repeating(o, m.Payload)
-	if n.produceAt(n.anyNode(), []engine.Message{m}) == nil {
+	if n.anyNode().produceOnce(m) == nil {
 		accepted()
 	}
 }
@@ -187,46 +187,10 @@ func (n *namedRun) repeat() {
 // they must be delivered.
 func (n *namedRun) resend() {
 	for _, o := range n.judge.Freed() {
-		m := n.draft(0)
-		m.ID, m.Key = o.ID, o.Key
+		m := n.withIDOf(o)
 		n.judge.Resending(o, m.Payload)
-		n.produce([]engine.Message{m})
+		_ = n.anyNode().produceOnce(m) // the judge has the outcome
 	}
-}
-
-// produce makes one attempt to send messages that must be delivered.
-func (n *namedRun) produce(batch []engine.Message) {
-	if n.produceAt(n.anyNode(), batch) == nil {
-		n.judge.Accepted(batch)
-		n.accepted += len(batch)
-	}
-}
-
-// work receives a batch and ends its leases. It reports whether there was a message.
-func (n *namedRun) work(spec engine.TopicSpec) bool {
-	asked := n.e.Now()
-	ds, _ := n.consumeAt(n.anyNode(), &private.ConsumeRequest{Topic: spec.Name}, pick(n.w, 1, 8))
-	for _, d := range ds {
-		n.verify(n.judge.Received(d, asked, spec.Visibility))
-	}
-	n.rest(pick(n.w, 5*time.Millisecond, time.Second))
-	for _, d := range ds {
-		var a private.Action
-		switch roll := n.w.Choose(6); {
-		case n.stopping || roll < 3:
-			n.acked++
-		case roll == 3 || !spec.Tracked:
-			a = private.Action{Op: private.OpNack, Error: check.FailureText(d.Payload)}
-		case roll == 4:
-			a = private.Action{Op: private.OpNackAfter, For: outlastsRun, Error: check.FailureText(d.Payload)}
-		default:
-			a.Op = private.OpReject
-		}
-		n.judge.Settling(d, a.Op)
-		err := n.call(func(b *clusternode.Node) error { return n.queueOf(b).Apply(d.Topic, d.Handle, a) })
-		n.w.Logf("client: %+v for %v of %s: %v", a, d.Handle, d.Topic, err)
-	}
-	return len(ds) > 0
 }
 
 func (n *namedRun) operate() {
@@ -246,18 +210,18 @@ func (n *namedRun) operate() {
 	n.act(topic, verb)
 }
 
-// list reads all pages, each at any node. complete is false if a call or a partition has failed.
-func (n *namedRun) list(topic string, f private.MessageFilter) (all []private.OpenMessage, complete bool) {
+// list reads all pages, each at any node. It returns nothing if a call has failed.
+func (n *namedRun) list(topic string, f private.MessageFilter) (all []private.OpenMessage) {
 	r, asked := cluster.ListRequest{Topic: topic, Filter: f, Limit: pick(n.w, private.MaxNamed, 20, 7)}, n.e.Now()
 	var skipped []int32
 	for more := true; more; more = r.Token != "" {
 		var page cluster.MessagePage
-		err := n.call(func(b *clusternode.Node) (err error) {
+		err := n.anyNode().try("list", func(b *clusternode.Node) (err error) {
 			page, err = b.ListMessages(r)
 			return err
 		})
 		if err != nil {
-			return nil, false
+			return nil
 		}
 		all, r.Token = append(all, page.Messages...), page.Next
 		for _, s := range page.Skipped {
@@ -269,7 +233,7 @@ func (n *namedRun) list(topic string, f private.MessageFilter) (all []private.Op
 	if len(all) > 0 {
 		n.listed[topic] = all
 	}
-	return all, len(skipped) == 0
+	return all
 }
 
 // act applies a verb to some of the messages that were listed last, or to a name that no list had.
@@ -312,7 +276,7 @@ func (n *namedRun) request(topic string, a private.NamedAction) (results []error
 	if len(a.Names) == 0 {
 		return nil
 	}
-	err := n.call(func(b *clusternode.Node) (err error) {
+	err := n.anyNode().try(string(a.Verb), func(b *clusternode.Node) (err error) {
 		if a.Verb == private.VerbRedrive {
 			results, err = b.RedriveMessages(engine.RedriveRequest{Topic: topic}, a)
 		} else {
@@ -327,31 +291,20 @@ func (n *namedRun) request(topic string, a private.NamedAction) (results []error
 	return results
 }
 
-// drain makes every delayed message due with the run action, and acks all messages.
-func (n *namedRun) drain() {
+// runDelayed makes every delayed message due with the run action, until the drain is over.
+func (n *namedRun) runDelayed() {
 	isDue := func(m private.OpenMessage) bool { return m.DueIn == 0 }
-	end := n.e.Now().Add(drainLimit)
-	// A dead letter may be on its way between the topics, so it takes three empty rounds in a row.
-	for quiet := 0; quiet < 3; n.e.Sleep(2 * time.Second) {
-		quiet++
-		var left error
-		if payload := n.judge.Unfinished(); payload != "" {
-			left = fmt.Errorf("%.10s is gone, although nobody has acked or deleted it", payload)
-		}
+	for ; !n.drained; n.e.Sleep(2 * time.Second) {
 		for _, spec := range n.plan.Topics {
-			open, complete := n.list(spec.Name, private.MessageFilter{})
-			if len(open) > 0 || !complete {
-				left = errors.New(spec.Name + " cannot be drained")
-			}
+			open := n.list(spec.Name, private.MessageFilter{})
 			n.actOn(spec.Name, private.NamedAction{Verb: private.VerbRun}, slices.DeleteFunc(open, isDue))
-			for n.work(spec) {
-			}
-		}
-		if left != nil {
-			quiet = 0
-		}
-		if left != nil && n.e.Now() > end {
-			n.fail("MSG-02", "%v", left)
 		}
 	}
+}
+
+func (n *namedRun) pending() string {
+	if payload := n.judge.Unfinished(); payload != "" {
+		return fmt.Sprintf("nobody has acked or deleted %.10s (MSG-02)", payload)
+	}
+	return n.unfinished()
 }

@@ -1,25 +1,22 @@
 package workload
 
 import (
-	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
-	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
 )
 
-// This file has the workload for ordered topics, which deliver each key's messages one at a time
+// This file adds ordered topics, which deliver each key's messages one at a time
 // and in order. The history checks that order through all faults. After the drain, scripts check
 // that a stuck key blocks no other, and that a key does not wait for its dead-letter topic.
+
+func init() { registerInCluster(using(ordering), withOrder) }
 
 // These profiles have concurrent producers and workers on an ordered topic, through any node, under
 // the faults of fault_table.go. Jobs fail, are abandoned, become dead letters and expire. An
@@ -54,26 +51,19 @@ var orderedPoints = []string{
 // orderedPlan returns the plan of a run with an ordered topic. The second topic, if there is one,
 // gets its dead letters.
 func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
-	p := plan{
-		Mix:       []string{string(ordering)},
-		Machines:  3,
-		Policy:    policy,
-		Segment:   pick[int64](w, 64<<20, 1<<12),
-		Traffic:   pick(w, 20*time.Second, 45*time.Second),
-		Interval:  time.Second,
-		Tick:      100 * time.Millisecond,
-		Producers: 2 + w.Choose(2),
-		Consumers: 2 + w.Choose(4),
-		Think:     pick(w, time.Second, 3*time.Second),
-		Size:      pick(w, 20, 600),
-		IdleAfter: pick(w, 0, 0, time.Second),
-		Tracked:   trackedPlan{Entries: pick(w, 8, 64, 1<<16)},
-	}
+	p := servicePlan(w, ordering, policy, 3)
+	p.Producers, p.Consumers = 2+w.Choose(2), 2+w.Choose(4)
+	p.Think, p.Pause = pick(w, 2*time.Second, 6*time.Second), 100*time.Millisecond
+	p.Size, p.Keys, p.Annotated = pick(w, 20, 600), pick(w, 2, 5, 12, 60), true
+	p.Clients.Batch, p.Clients.Hold = 30, w.Choose(5)
+	p.Tracked.Entries, p.Tracked.Horizon = pick(w, 8, 64, 1<<16), 500*time.Millisecond
 	p.Policy.Linger, p.Policy.LingerFor = pick(w, orderedPoints...), 60*time.Millisecond
 	if p.note(retention, w.Chance(1, 4)) {
 		p.Retention = pick(w, 2*time.Second, 6*time.Second)
+		p.Clients.Once = true // the topic could not recognize the retry of an expired message
 	}
 	p.Pauses = p.note(pausing, w.Chance(1, 3) && !p.expiresEarly())
+	p.note(editing, true)
 	p.note(purges, w.Chance(1, 3))
 	p.note(children, w.Chance(1, 3))
 	p.note(successors, w.Chance(1, 2))
@@ -83,7 +73,7 @@ func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 
 	spec := engine.TopicSpec{
 		Name: "jobs", Partitions: 1 + w.Choose(3), Ordered: true, MaxInFlight: pick(w, 1024, 1024, 3),
-		DeleteAcked: p.note(deletingAcked, w.Chance(1, 3)),
+		Visibility: 3 * time.Second, DeleteAcked: p.note(deletingAcked, w.Chance(1, 3)),
 	}
 	if w.Chance(1, 2) {
 		spec.Backoff = []time.Duration{0, 300 * time.Millisecond}
@@ -97,8 +87,9 @@ func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 	p.Topics = []engine.TopicSpec{spec}
 	if w.Chance(2, 3) {
 		dead := engine.TopicSpec{Name: "dead", Partitions: 2, Tracked: true, Ordered: w.Chance(1, 2)}
-		dead.Replicas = spec.Replicas
+		dead.Replicas, dead.Visibility = spec.Replicas, spec.Visibility
 		p.Topics = append(p.Topics, dead)
+		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = pick(w, 6, 3), dead.Name
 	}
 	drawServiceFaults(w, &p, dedupSkew)
 	return p
@@ -108,472 +99,184 @@ func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 // expire amid the traffic and the faults. The engine refuses to pause or edit such a topic.
 func (p *plan) expiresEarly() bool { return p.Retention > 0 && p.Retention < time.Hour }
 
-// orderedRun is the state of a run with an ordered topic.
-type orderedRun struct {
-	*durableRun
-	topics   []string // the first of the plan, and its child if it has one
-	keyCount int
-	expiring bool // the retention is shorter than the run
-}
+// orderedRun is a run with an ordered topic.
+type orderedRun struct{ *clusterRun }
 
-func (f *clusterRun) driveOrdered() error {
-	r, d := f.run, f.newDurableRun()
-	o := &orderedRun{durableRun: d, keyCount: pick(r.w, 2, 5, 12, 60)}
-	o.topics, o.expiring = []string{o.name()}, o.plan.Retention > 0
-	if o.uses(children) {
-		o.topics = append(o.topics, orderedChild)
+func withOrder(f *clusterRun) part {
+	o := orderedRun{f}
+	f.skewClocks()
+	for i := range f.plan.Topics {
+		if spec := &f.plan.Topics[i]; f.unordered {
+			spec.Ordered, spec.DurableLeases = false, true
+		}
 	}
-	return o.play(o.script)
+	// The child gets each key's messages in their order, and so must keep its parent's promises.
+	if f.uses(children) {
+		child := f.plan.Topics[0]
+		child.Name, child.Partitions = orderedChild, 1+f.w.Choose(3)
+		child.MaxDeliveries, child.DeadLetterTopic = 0, ""
+		child.Concurrency, child.Rate, child.Burst = 0, engine.Rate{}, 0
+		f.added = append(f.added, child)
+	}
+	return part{
+		setUp: o.setUp, heal: o.endRetention, pending: f.unfinished, scripts: o.scripts,
+		draft: o.giveID, producing: o.mayBreakSession, consumed: o.checkBatch,
+	}
 }
 
-func (o *orderedRun) name() string { return o.plan.Topics[0].Name }
+func (o orderedRun) name() string { return o.plan.Topics[0].Name }
 
-func (o *orderedRun) hasDeadLetters() bool { return len(o.plan.Topics) > 1 }
-
-func (o *orderedRun) script() {
-	o.createTopics()
+func (o orderedRun) setUp() {
+	o.e.Sleep(5 * time.Second) // until the partitions are served
+	o.insist("repeat a topic's setting", func(b *clusternode.Node) error {
+		return errOf(o.nodeOf(b).alterTopic(b.Engine, o.name(), engine.TopicPatch{Ordered: new(!o.unordered)}))
+	})
 	if o.uses(children) {
-		o.attachChild()
+		o.ensureLink(o.name(), orderedChild, 0)
 	}
 	if o.plan.expiresEarly() {
 		o.shortenRetention()
 	}
-
-	o.startFaults()
-	for range o.plan.Producers {
-		o.clients.Go("producer", func() {
-			for o.rest(o.plan.Think) {
-				o.produce(o.drawBatch())
-			}
-		})
-	}
-	for range o.plan.Consumers {
-		o.clients.Go("worker", func() {
-			for o.rest(100 * time.Millisecond) {
-				o.work(pick(o.w, o.topics...))
-			}
-		})
-	}
-	o.clients.Go("operator", func() {
-		for o.rest(10 * time.Second) {
-			o.operate()
-		}
-	})
-	o.e.Sleep(o.plan.Traffic)
-	o.heal()
-	o.probeEnded()
-
-	if o.plan.expiresEarly() {
-		o.endRetention()
-	}
-	o.e.Sleep(stepTimeout) // for calls that were given up on
-	o.drain(o.name())
-	if !o.unordered && o.tryBeginScript("a stuck key") {
-		o.passStuckKey()
-	}
-	orderedLetters := o.hasDeadLetters() && o.plan.Topics[1].Ordered && !o.unordered
-	if orderedLetters && o.quorum != nil && !o.replicated() {
-		o.passDeadLetters()
-	}
-	if o.hasDeadLetters() || o.uses(children) {
-		o.e.Sleep(10 * time.Second) // for messages that are on their way
-	}
-	if o.uses(children) {
-		o.drain(orderedChild)
-		o.history.drained(orderedChild)
-	}
-	o.drainDeadLetters()
-}
-
-func (o *orderedRun) createTopics() {
-	for i, spec := range slices.Backward(o.plan.Topics) {
-		if i == 0 && o.hasDeadLetters() {
-			spec.MaxDeliveries, spec.DeadLetterTopic = pick(o.w, 6, 3), o.plan.Topics[1].Name
-		}
-		o.createTopic(spec)
-	}
-	o.e.Sleep(5 * time.Second) // until the partitions are served
-
-	patch := engine.TopicPatch{Ordered: new(!o.unordered)}
-	o.insist("repeat a topic's setting", func(n *clusternode.Node) error {
-		t, err := n.AlterTopic(o.name(), patch)
-		o.topic = t.ID
-		o.usage.note("AlterTopic", &patch, err)
-		return err
-	})
-}
-
-func (o *orderedRun) createTopic(spec engine.TopicSpec) {
-	if o.unordered {
-		spec.Ordered, spec.DurableLeases = false, true
-	}
-	o.serviceRun.createTopic(spec)
-}
-
-// attachChild adds an ordered child. It gets each key's messages in their order, and so must keep
-// the promises of its parent.
-func (o *orderedRun) attachChild() {
-	spec := o.plan.Topics[0]
-	spec.Name, spec.Partitions = orderedChild, 1+o.w.Choose(3)
-	o.createTopic(spec)
-	o.insist("attach a child", func(n *clusternode.Node) error {
-		if _, found := n.State().Link(o.name(), orderedChild); found {
-			return nil
-		}
-		parent, _ := n.State().Topic(o.name())
-		child, _ := n.State().Topic(orderedChild)
-		return n.Fanout.Attach(parent, child, 0)
-	})
 }
 
 // shortenRetention writes the plan's retention directly to the metastore, because the engine would
 // refuse so short a value.
-func (o *orderedRun) shortenRetention() {
+func (o orderedRun) shortenRetention() {
 	expire := o.w.Chance(1, 2)
-	o.insist("shorten the retention", func(n *clusternode.Node) error {
-		return errOf(n.Metastore().Update(o.name(), o.topic, func(t *metastore.Topic) error {
+	o.insist("shorten the retention", func(b *clusternode.Node) error {
+		t, _ := b.State().Topic(o.name())
+		return errOf(b.Metastore().Update(o.name(), t.ID, func(t *metastore.Topic) error {
 			t.RetentionMs = o.plan.Retention.Milliseconds()
 			t.SetExpires(expire)
 			return nil
 		}))
 	})
 	if o.quorum == nil {
-		o.restart(o.nodes[0]) // a single node does not watch its metastore
+		o.stopFor(time.Second, o.nodes[0]) // a single node does not watch its metastore
 	}
 }
 
 // endRetention keeps the messages that are produced from now on.
-func (o *orderedRun) endRetention() {
-	o.insist("end the retention", func(n *clusternode.Node) error {
-		return errOf(n.AlterTopic(o.name(), engine.TopicPatch{Retention: new(time.Duration)}))
-	})
-	o.expiring = false
-}
-
-// learnIncarnation asks any node for the topic's incarnation. Its view may be stale during a purge.
-func (o *orderedRun) learnIncarnation() {
-	if n := o.anyNode(); n.inService() {
-		if t, found := n.member.State().Topic(o.name()); found {
-			o.topic = t.ID
-		}
+func (o orderedRun) endRetention() {
+	if o.plan.expiresEarly() {
+		o.insist("end the retention", func(b *clusternode.Node) error {
+			return errOf(b.AlterTopic(o.name(), engine.TopicPatch{Retention: new(time.Duration)}))
+		})
 	}
 }
 
-func (o *orderedRun) newMessage(key string) engine.Message {
-	id := o.pad(idBytes, fmt.Sprint("m", o.sent))
-	m := o.draft(o.plan.Size)
-	m.Key, m.ID = []byte(key), id
-	return m
-}
-
-func (o *orderedRun) drawBatch() (batch []engine.Message) {
-	count := o.batchOf(o.size(produceBatch, pick(o.w, 1, 1, 3, 8)))
-	keys := max(o.keyCount, count/5) // a key's messages go one by one, so limit them
-	prefix := "k"
-	if count < 10 {
-		prefix = strings.TrimSuffix(o.pad(keyBytes, "k00"), "00") // with room for the number
-	}
-	for range count {
-		batch = append(batch, o.newMessage(fmt.Sprint(prefix, o.w.Choose(keys))))
-	}
-	return batch
-}
-
-// produce retries a batch until it is accepted, relying on its IDs to prevent duplicates. It may
-// give up on a batch that has definitely had no effect. It must give up once a purge or the
-// retention may have removed an earlier attempt, because the topic could then not recognize the
-// retry.
-func (o *orderedRun) produce(batch []engine.Message) {
-	o.learnIncarnation()
-	for i := range batch {
-		batch[i].Incarnation = o.topic
-	}
-	expires := o.expiring
-	mayBeStored := false
-	for end := o.e.Now().Add(drainLimit); ; o.e.Sleep(o.randomWait(time.Second)) {
-		o.mayBreakSession()
-		err := o.produceAt(o.anyNode(), batch)
-		mayBeStored = mayBeStored || errors.Is(err, engine.ErrOutcomeUnknown)
-		purged := o.uses(purges) && errors.Is(err, engine.ErrTopicChanged)
-		switch {
-		case err == nil:
-			o.accepted += len(batch)
-			return
-		case mayBeStored && (purged || expires):
-			return
-		case !mayBeStored && (purged || !o.stopping && o.w.Chance(1, 2)):
-			return
-		case o.stopping && errors.Is(err, engine.ErrTopicFull) && o.e.Now() <= end:
-			// The throttler stopped with the traffic, and has left a size limit behind.
-			o.throttler.setLimits(o.nodes[0], o.name(), noLimits())
-		case o.e.Now() > end:
-			o.fail("AVL-01", "could not produce to an ordered topic: %v", err)
-		}
+// giveID lets the topic recognize a retry. The message also names its incarnation, because the
+// successor of a purged topic could not.
+func (o orderedRun) giveID(id int, m *engine.Message) {
+	t, _ := o.recorders[0].metadata().Topic(m.Topic)
+	m.ID, m.Incarnation = o.pad(idBytes, fmt.Sprint("m", id)), t.ID
+	if m.Key == nil { // the topic is not ordered after all; see Options.unordered
+		m.Key, m.Partition = []byte("key0"), engine.PartitionSelector{}
 	}
 }
 
 // mayBreakSession sometimes breaks a session between two nodes while a produce is on its way, so
 // that a commit loses its response. It does not with replicas, where that could depose a leader,
 // and the failover would waive as much as a crash.
-func (o *orderedRun) mayBreakSession() {
-	if o.quorum == nil || o.replicated() || o.stopping || !o.w.Chance(1, 5) {
-		return
+func (o orderedRun) mayBreakSession(at *node, _ []int, _ []engine.Message) func(error) {
+	if o.quorum == nil || o.plan.hasReplicas() || o.stopping || !o.w.Chance(1, 5) {
+		return nil
 	}
-	a := o.anyNode()
-	b := o.other(a)
-	after := o.w.Duration(0, 5*time.Millisecond)
+	peer, after := o.other(at), o.w.Duration(0, 5*time.Millisecond)
 	o.w.Go("session breaker", func() {
 		o.e.Sleep(after)
-		o.w.Net().Break(a.name, b.name)
+		o.w.Net().Break(at.name, peer.name)
 	})
+	return nil
 }
 
-// keyLease is the messages of one key in one response.
-type keyLease struct{ messages []*engine.Delivery }
-
-func splitByKey(ds []*engine.Delivery) (leases []*keyLease) {
-	for _, d := range ds {
-		i := slices.IndexFunc(leases, func(l *keyLease) bool { return bytes.Equal(l.messages[0].Key, d.Key) })
-		if i < 0 {
-			i, leases = len(leases), append(leases, &keyLease{})
+// checkBatch checks that a response has one message of each key, unless more were asked for.
+func (o orderedRun) checkBatch(q *consumeCall) {
+	seen := map[string]bool{}
+	for _, d := range q.deliveries {
+		if d.Topic != o.name() || q.req.Successors || o.unordered {
+			continue
 		}
-		leases[i].messages = append(leases[i].messages, d)
-	}
-	return leases
-}
-
-// receive consumes a batch at any node.
-func (o *orderedRun) receive(
-	topic string, count int, visibility, wait time.Duration,
-) []*keyLease {
-	request := &private.ConsumeRequest{Topic: topic, Visibility: visibility, Wait: wait}
-	request.Successors = o.uses(successors) && o.w.Chance(1, 2)
-	ds, err := o.consumeAt(o.anyNode(), request, count)
-	if err != nil {
-		return nil
-	}
-	leases := splitByKey(ds)
-	for _, l := range leases {
-		first := l.messages[0]
-		if o.w.Logging() {
-			o.w.Logf("client: received %s of key %s and %d more from %s as %v, for %v",
-				first.ID, first.Key, len(l.messages)-1, topic, first.Handle, visibility)
+		if seen[string(d.Key)] {
+			o.fail("ORD-13", "a batch has several messages of key %q", d.Key)
 		}
-		if len(l.messages) > 1 && !request.Successors && !o.unordered {
-			o.fail("ORD-13", "a batch has %d messages of key %q", len(l.messages), first.Key)
-		}
-	}
-	return leases
-}
-
-// work receives a batch, and runs its jobs. Some take long enough to meet a restart or a move.
-func (o *orderedRun) work(topic string) {
-	visibility := pick(o.w, 20*time.Second, 20*time.Second, 3*time.Second, 300*time.Millisecond)
-	count := o.size(consumeBatch, pick(o.w, 1, 10))
-	for _, l := range o.receive(topic, count, visibility, pick(o.w, 0, 2*time.Second)) {
-		o.e.Sleep(o.randomWait(pick(o.w, 5*time.Millisecond, 5*time.Millisecond, 50*time.Millisecond)))
-		if o.w.Chance(1, 12) {
-			o.rest(6 * time.Second)
-		}
-		done := 0
-		for done < len(l.messages) && !o.w.Chance(1, 6) {
-			if o.ack(l, done) != nil {
-				break
-			}
-			done++
-		}
-		abandons := visibility < 5*time.Second && o.w.Chance(1, 2)
-		if done < len(l.messages) && !abandons {
-			o.giveBack(l, done)
-		}
+		seen[string(d.Key)] = true
 	}
 }
 
-func (o *orderedRun) ack(l *keyLease, i int) error {
-	d, asked := l.messages[i], o.e.Now()
-	err := o.call(func(n *clusternode.Node) error { return o.queueOf(n).Ack(d.Topic, d.Handle) })
-	return o.noteAck(l, i, asked, err)
-}
-
-// ackTogether acks the first message of each lease with one call, and then the others in turn.
-func (o *orderedRun) ackTogether(leases []*keyLease) {
-	var ds []*engine.Delivery
-	for _, l := range leases {
-		ds = append(ds, l.messages[0])
-	}
-	asked, errs := o.e.Now(), make([]error, len(ds))
-	err := o.call(func(n *clusternode.Node) error {
-		errs = o.directQueueOf(n).AckDeliveries(ds, private.OpAck)
-		return nil
-	})
-	for i, l := range leases {
-		errs[i] = o.noteAck(l, 0, asked, cmp.Or(err, errs[i]))
-	}
-	for i, l := range leases {
-		for next := 1; next < len(l.messages) && errs[i] == nil; next++ {
-			errs[i] = o.ack(l, next)
-		}
-	}
-}
-
-// noteAck notes the result of an ack, and returns it.
-func (o *orderedRun) noteAck(l *keyLease, i int, asked env.Instant, err error) error {
-	d := l.messages[i]
-	if o.w.Logging() {
-		o.w.Logf("client: acked %v: %v", d.Handle, err)
-	}
-	o.noteEnded(d, asked, err)
-	if err == nil {
-		o.acked++
-	}
-	return err
-}
-
-// giveBack fails the message at the given index, and releases those behind it.
-func (o *orderedRun) giveBack(l *keyLease, failed int) {
-	ops := []private.AckOp{private.OpNack, private.OpNackAfter, private.OpRelease, private.OpReleaseAfter}
-	if o.hasDeadLetters() && l.messages[0].Topic == o.name() {
-		ops = append(ops, private.OpReject)
-	}
-	a := private.Action{Op: pick(o.w, ops...)}
-	if a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter {
-		a.For = 500 * time.Millisecond
-	}
-	for _, d := range l.messages[failed:] {
-		asked := o.e.Now()
-		err := o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, a) })
-		o.noteEnded(d, asked, err)
-		if o.w.Logging() {
-			o.w.Logf("client: %+v for %v: %v", a, d.Handle, err)
-		}
-		a = private.Action{Op: private.OpRelease}
-	}
-}
-
-// operate purges, pauses or edits the topic. It ignores the outcome, because the history follows
-// the metadata itself.
-func (o *orderedRun) operate() {
-	if o.uses(purges) && o.w.Chance(1, 3) {
-		_ = o.call(func(n *clusternode.Node) error { return errOf(n.PurgeTopic(o.name())) })
+func (o orderedRun) scripts() {
+	if o.unordered {
 		return
 	}
-	if o.plan.Pauses && o.w.Chance(1, 2) {
-		_ = o.call(func(n *clusternode.Node) error { return errOf(n.SetDeliveryPaused(o.name(), true)) })
-		o.rest(3 * time.Second)
-		o.resume()
-		return
+	if o.tryBeginScript("a stuck key") {
+		o.passStuckKey()
 	}
-	patch := pick(o.w, engine.TopicPatch{DeleteAcked: new(o.w.Chance(1, 2))},
-		engine.TopicPatch{Backoff: new(drawBackoff(o.w, time.Second))})
-	if o.hasDeadLetters() && o.w.Chance(1, 2) {
-		patch = engine.TopicPatch{MaxDeliveries: new(pick(o.w, 6, 2))}
-	}
-	_ = o.call(func(n *clusternode.Node) error { return errOf(n.AlterTopic(o.name(), patch)) })
-}
-
-// ackAll receives what there is and acks it.
-func (o *orderedRun) ackAll(topic string) {
-	leases := o.receive(topic, o.size(consumeBatch, 10), 5*time.Second, time.Second)
-	if n := o.sizeUpTo(ackBatch, 1, len(leases)); n > 1 {
-		o.ackTogether(leases[:n])
-		leases = leases[n:]
-	}
-	for _, l := range leases {
-		for i := range l.messages {
-			if o.ack(l, i) != nil {
-				break
-			}
-		}
+	if len(o.plan.Topics) > 1 && o.plan.Topics[1].Ordered && o.quorum != nil && !o.plan.hasReplicas() {
+		o.passDeadLetters()
 	}
 }
 
-// openIn returns the number of open messages in a topic, or -1 if a partition is not counted.
-func (o *orderedRun) openIn(topic string) (open int64) {
-	err := o.call(func(n *clusternode.Node) error {
-		stats, err := n.TopicStats(topic, engine.AnyPartition)
-		for _, p := range stats.Partitions {
-			if p.Missing != "" || !p.ConsumerKnown {
-				return engine.ErrUnavailable
-			}
-			open += p.Waiting + p.Delayed + p.Dying + int64(p.Leases)
-		}
-		return err
+// produceKey sends messages until they are accepted, and returns them. An empty key draws one for
+// each.
+func (o orderedRun) produceKey(key string, count int) []engine.Message {
+	batch := o.anyNode().newBatch(o.plan.Topics[0], count)
+	for i := 0; key != "" && i < len(batch); i++ {
+		batch[i].Key = []byte(key)
+	}
+	o.await("AVL-01", "could not produce to an ordered topic", drainLimit, func() string {
+		return describe(o.anyNode().produceOnce(batch...))
 	})
-	if err != nil {
-		return -1
-	}
-	return open
-}
-
-// consumeUntil repeats consume until a topic has the given number of open messages.
-func (o *orderedRun) consumeUntil(topic string, open int64, consume func(topic string)) (ok bool) {
-	for end := o.e.Now().Add(drainLimit); o.e.Now() < end; o.e.Sleep(10 * time.Millisecond) {
-		consume(topic)
-		if o.openIn(topic) == open {
-			return true
-		}
-	}
-	return false
-}
-
-func (o *orderedRun) drain(topic string) {
-	if !o.consumeUntil(topic, 0, o.ackAll) {
-		o.fail("INV-02", "%d messages of the ordered topic %s are not delivered", o.openIn(topic), topic)
-	}
+	return batch
 }
 
 // passStuckKey keeps one key's first message leased, with a backlog behind it that exceeds the
 // memory of the smallest ledger. The messages of other keys must still be delivered (ORD-15).
-func (o *orderedRun) passStuckKey() {
-	var backlog []engine.Message
-	for range o.batchOf(24) {
-		backlog = append(backlog, o.newMessage("stuck"))
-	}
-	o.produce(backlog)
-	var stuck []*keyLease
-	o.consumeUntil(o.name(), int64(len(backlog)), func(topic string) {
-		for end := o.e.Now().Add(drainLimit); len(stuck) == 0 && o.e.Now() < end; {
-			stuck = o.receive(topic, 1, time.Hour, time.Second)
-			o.e.Sleep(10 * time.Millisecond)
+func (o orderedRun) passStuckKey() {
+	backlog := o.produceKey("stuck", 24)
+	c := o.anyNode().newConsumer(0)
+	var stuck []held
+	o.await("INV-02", "the first message of a key is not delivered", drainLimit, func() string {
+		for _, h := range c.take(0, time.Hour, time.Second) {
+			if string(h.delivery.Key) == "stuck" {
+				stuck = append(stuck, h)
+				return ""
+			}
+			_ = c.ack(h) // its produce got no response, and it has arrived after the drain
 		}
+		return "there is none"
 	})
-	if len(stuck) == 0 {
-		o.fail("INV-02", "the first message of a key is not delivered")
-	}
-	o.deleteAsFormerHolder(stuck[0].messages[0])
+	o.deleteAsFormerHolder(stuck[0].delivery)
 
 	for range 3 {
-		o.produce(o.drawBatch())
+		o.produceKey("", pick(o.w, 1, 1, 3, 8))
 	}
-	o.e.Sleep(time.Second) // until they are counted
-	if !o.consumeUntil(o.name(), int64(len(backlog)), o.ackAll) {
-		o.fail("ORD-15", "%d messages are open, of which a stuck key has %d", o.openIn(o.name()), len(backlog))
-	}
-	for end := o.e.Now().Add(drainLimit); o.ack(stuck[0], 0) != nil && o.e.Now() < end; {
-		o.e.Sleep(time.Second)
-	}
-	if !o.consumeUntil(o.name(), 0, o.ackAll) {
-		o.fail("INV-02", "the messages behind a stuck one are not delivered")
-	}
+	o.await("ORD-15", "a stuck key holds up others", drainLimit, func() string {
+		c.sweep(time.Second)
+		return o.hasOpen(o.name(), len(backlog))
+	})
+	o.await("INV-02", "could not ack a stuck message", drainLimit, func() string {
+		if err := c.ack(stuck[0]); !errors.Is(err, engine.ErrLeaseGone) {
+			return describe(err)
+		}
+		return ""
+	})
+	o.drain()
 }
 
 // deleteAsFormerHolder tries to delete a leased message with the receipt of a different delivery.
 // That must fail, or the key's next message would be delivered while the current worker is still
 // busy.
-func (o *orderedRun) deleteAsFormerHolder(d *engine.Delivery) {
+func (o orderedRun) deleteAsFormerHolder(d *engine.Delivery) {
 	a := private.ReceiptAction{Receipt: d.Durable.Receipt, Delete: true, LiveOnly: true}
 	a.Receipt.Nonce ^= 1
-	err := o.call(func(n *clusternode.Node) error {
-		return o.queueOf(n).ApplyReceipts(d.Topic, []private.ReceiptAction{a})[0]
-	})
-	if err == nil {
+	if o.applyReceipt(d.Topic, a) == nil {
 		o.fail("ORD-13", "%s was deleted with an old receipt, while it was leased", d.ID)
 	}
 }
 
 // passDeadLetters rejects the messages of a key while the owner of their dead-letter partition is
 // down. The key's next messages must be delivered without waiting for that node (ORD-12).
-func (o *orderedRun) passDeadLetters() {
+func (o orderedRun) passDeadLetters() {
 	const key = "doomed"
 	placeIn := func(spec engine.TopicSpec) metastore.Assignment {
 		partition := engine.PartitionOfKey([]byte(key), int32(spec.Partitions))
@@ -584,45 +287,20 @@ func (o *orderedRun) passDeadLetters() {
 		return
 	}
 	down := o.named(to.Owner)
-	batch := []engine.Message{o.newMessage(key), o.newMessage(key), o.newMessage(key)}
-	o.produce(batch)
+	batch := o.produceKey(key, 3)
 	release := down.keepDown()
 	down.m.CrashProcess()
-	o.rejectUpTo(batch[len(batch)-1].ID)
-	release()
-	o.awaitReady()
-	o.drain(o.name())
-}
-
-// rejectUpTo rejects each message that it receives, until it has had the one with this ID.
-func (o *orderedRun) rejectUpTo(lastID string) {
-	for end := o.e.Now().Add(drainLimit); o.e.Now() < end; o.e.Sleep(10 * time.Millisecond) {
-		for _, l := range o.receive(o.name(), 1, time.Second, time.Second) {
-			d := l.messages[0]
-			reject := private.Action{Op: private.OpReject}
-			_ = o.call(func(n *clusternode.Node) error { return o.queueOf(n).Apply(d.Topic, d.Handle, reject) })
-			if d.ID == lastID {
-				return
+	c, last := o.other(down).newConsumer(0), idOf(batch[len(batch)-1].Payload)
+	o.await("ORD-12", "a key waits for the node of its dead-letter topic", drainLimit, func() string {
+		c.node = o.other(down)
+		for _, h := range c.take(0, time.Second, time.Second) {
+			if c.apply(h, private.Action{Op: private.OpReject}); h.message == last {
+				return ""
 			}
 		}
-	}
-	o.fail("ORD-12", "a key waits for the node of its dead-letter topic")
-}
-
-func (o *orderedRun) drainDeadLetters() {
-	if !o.hasDeadLetters() {
-		return
-	}
-	name := o.plan.Topics[1].Name
-	drained := o.consumeUntil(name, 0, func(string) {
-		at, request := o.anyNode(), &private.ConsumeRequest{Topic: name, Wait: time.Second}
-		ds, _ := o.consumeAt(at, request, engine.MaxConsumeBatch) // a failure shows in the count
-		_ = o.callAt(at, func(n *clusternode.Node) error {
-			o.directQueueOf(n).AckDeliveries(ds, private.OpAck)
-			return nil
-		})
+		return "its last message is not delivered"
 	})
-	if !drained {
-		o.fail("INV-02", "%d dead letters are not delivered", o.openIn(name))
-	}
+	release()
+	o.awaitReady()
+	o.drain()
 }

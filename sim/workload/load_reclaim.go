@@ -13,6 +13,19 @@ import (
 // off and on. The ordinary checks show that nothing is deleted too early. The check here is that
 // the space is freed at all: soon after the drain, those topics must be empty on disk (RCL-02).
 
+func init() {
+	register(func(r *run) bool { return r.plan.Switches }, func(r *run) part {
+		return part{
+			traffic: func() { r.startLoop("switcher", (*node).switchLoop) },
+			heal: func() {
+				for _, n := range r.sites() {
+					n.switchAllOn()
+				}
+			},
+		}
+	})
+}
+
 // These profiles run the plans of the node and cluster profiles, with topics that delete acked
 // messages in every seed.
 const (
@@ -54,7 +67,7 @@ func (n *node) switchLoop() {
 // switchAllOn makes every topic delete its acked messages. No fault may be active.
 func (n *node) switchAllOn() {
 	for _, spec := range n.run.plan.Topics {
-		for n.run.plan.Switches && !n.setDeleteAcked(spec.Name, true) {
+		for !n.setDeleteAcked(spec.Name, true) {
 			n.run.e.Sleep(200 * time.Millisecond)
 		}
 	}
@@ -62,9 +75,7 @@ func (n *node) switchAllOn() {
 
 // setDeleteAcked edits a topic, in a cluster at any node, and reports whether that is done.
 func (n *node) setDeleteAcked(name string, on bool) bool {
-	if f := n.run.cluster; f != nil {
-		n = f.anyNode()
-	}
+	n = n.anyPeer()
 	var err error
 	asked, patch := n.run.e.Now(), engine.TopicPatch{DeleteAcked: &on}
 	got := n.call("alter topic", changeTimeout, func(eng *engine.Internals) {
@@ -73,58 +84,32 @@ func (n *node) setDeleteAcked(name string, on bool) bool {
 	return got == responded && n.switched(err, asked)
 }
 
-// firstOf returns the first description that a present node's checker gives, or "".
-func (r *run) firstOf(describe func(*check.Node) string) (first string) {
-	nodes := r.nodes
-	if r.cluster != nil {
-		nodes = r.cluster.present()
-	}
-	for _, n := range nodes {
-		first = cmp.Or(first, describe(n.check))
-	}
-	return first
-}
-
 // unsettled describes a record that would keep its partition from becoming empty, or returns "".
 func (r *run) unsettled() string { return r.firstOf((*check.Node).Unsettled) }
 
-// drainAgain acks the records that a drain has left. On timeout it fails the run and returns false.
-func (r *run) drainAgain() bool {
-	if r.cluster != nil {
-		r.cluster.drainUntil(r.unsettled)
-		return true
-	}
-	r.drained = false
-	return r.drain()
-}
-
-// awaitReclaimed waits until the drained topics are empty. On timeout it fails the run and returns
-// false.
+// awaitReclaimed waits until the drained topics are empty.
 //
 // Only acked records have to be removed (RCL-02), and some records arrive after the drain, which
 // does not wait for them. Examples are a duplicate of a message, and the last batch from a deleted
 // parent. So this function drains again whenever it finds one.
-func (r *run) awaitReclaimed() bool {
+func (r *run) awaitReclaimed() {
 	const maxDrains = 10
 	for drained, drains := r.e.Now(), 0; r.plan.Reclaim; r.e.Sleep(time.Second) {
 		if late := r.unsettled(); late != "" {
 			if drains++; drains > maxDrains {
 				r.fail("RCL-02", "records still arrive after %d more drains: %s", maxDrains, late)
-				return false
+				return
 			}
-			if !r.drainAgain() {
-				return false
-			}
+			r.drainUntil(r.unsettled)
 			drained = r.e.Now()
 		}
 		left := r.firstOf(func(n *check.Node) string { return n.Unreclaimed(drained) })
 		if left == "" {
-			break
+			return
 		}
 		if r.e.Now() > drained.Add(reclaimLimit) {
 			r.fail("RCL-02", "%v after everything was acked, %s", reclaimLimit, left)
-			return false
+			return
 		}
 	}
-	return true
 }

@@ -13,6 +13,17 @@ import (
 // They must skip the gap without an error, and no message may be removed too early or kept too long
 // (INV-29). The file also has some helpers for long runs.
 
+func init() {
+	registerLocalLoop("idle watch",
+		func(p *plan) bool { return p.IdleAfter > 0 && p.Retention > 0 }, (*node).watchIdle)
+	registerLocalLoop("burst", func(p *plan) bool { return p.Retention > 0 }, (*node).burstLoop)
+	registerLocalLoop("ages", func(p *plan) bool { return p.Retention > 0 }, (*node).watchAges)
+	registerLocalLoop("tuner", func(p *plan) bool { return p.Retention > 0 }, (*node).tuneLoop)
+	registerLocalLoop("reader", func(p *plan) bool { return p.Retention > 0 }, (*node).readLoop)
+	registerLocalLoop("gaps", func(p *plan) bool { return p.Gaps }, (*node).gapLoop)
+	registerLocalLoop("wall clock", func(p *plan) bool { return p.WallJumps }, (*node).clockLoop)
+}
+
 // shortRetention runs hours of sparse traffic with a one-hour retention. Consumers stay away until
 // they fall behind, and in some runs the wall clock jumps.
 func shortRetention(w *sim.World, p *plan) {
@@ -111,7 +122,7 @@ func (n *node) backlog(spec engine.TopicSpec) {
 		ids = append(ids, id)
 		messages = append(messages, m)
 	}
-	n.produce(ids, messages)
+	n.produce(messages...)
 	n.run.e.Sleep(100 * time.Millisecond)
 }
 

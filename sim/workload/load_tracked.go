@@ -3,15 +3,14 @@ package workload
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"strings"
 	"time"
 
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/ledger"
 	"narad/engine/private"
-	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/sim"
@@ -25,8 +24,14 @@ import (
 // Producers then delay and repeat messages, consumers fail them until they become dead letters, and
 // operators change the retry settings and redrive. A topic may send its dead letters to any later
 // topic of the plan, so dead-letter topics see the same traffic and changes as any other. The
-// nodes' checkers judge delays, delivery counts, deduplication and dead letters. The file ends with
-// the scripts for tracked topics.
+// nodes' checkers judge delays, delivery counts, deduplication and dead letters.
+
+func init() {
+	isTracking := func(r *run) bool { return r.plan.Tracked.Changes > 0 }
+	registerLoop("retry operator", isTracking, (*node).retuneLoop)
+	registerLoop("delayer", isTracking, (*node).delayLoop)
+	registerLoop("redriver", func(r *run) bool { return r.plan.Tracked.Redrive > 0 }, (*node).redriveLoop)
+}
 
 // These profiles are NodeProfile and ClusterProfile with tracked topics in every seed.
 const (
@@ -52,7 +57,7 @@ type trackedPlan struct {
 	Entries int           // Options.LedgerEntries; 0 in a run without tracked topics
 	Switch  time.Duration // when the first topic becomes tracked; 0: from the start
 	Horizon time.Duration // maximum delay or backoff
-	Changes time.Duration // maximum time between changes of the retry settings
+	Changes time.Duration // maximum time between changes of the retry settings; 0 makes none
 	Redrive time.Duration // maximum time between redrives; 0 disables them
 	// These are the percentages of the messages that have a delay, that have an ID, and that
 	// consumers fail on every delivery.
@@ -131,19 +136,10 @@ func drawDedup(w *sim.World) (window time.Duration, records int) {
 	return pick(w, 0, 0, 200*time.Millisecond, 2*time.Second), pick(w, 0, 0, 2, 20)
 }
 
-// consumed returns the number of topics that have consumers during the traffic. The last topic may
-// be left to redrives.
-func (p *plan) consumed() int {
-	if n := len(p.Topics); n > 1 && p.Tracked.Redrive > 0 {
-		return n - 1
-	}
-	return len(p.Topics)
-}
-
 // isTracked reports whether clients may assume that a topic is tracked.
 func (r *run) isTracked(spec engine.TopicSpec) bool {
 	switched := r.switched && spec.Name == r.plan.Topics[0].Name
-	return spec.Tracked || switched
+	return spec.IsTracked() || switched
 }
 
 // stillPlain reports whether err says that a topic which began plain is not tracked: the node has
@@ -171,7 +167,7 @@ type identity struct {
 }
 
 // addAttributes gives a message an ID, headers and a delay, each by chance.
-func (n *node) addAttributes(id int, m *engine.Message) {
+func (n *node) addAttributes(id int, spec engine.TopicSpec, m *engine.Message) {
 	w, t := n.run.w, n.run.plan.Tracked
 	if percent(w, t.Named) {
 		// Two consecutive messages get the same ID and different users. Neither is a duplicate of
@@ -193,39 +189,40 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 			pick(w, "a", "trace-id_0.9"): pick(w, "", "é\t"),
 		}
 		n.run.padHeaders(m.Headers)
+	}
+	if w.Chance(1, 4) {
 		m.Attributes = n.run.drawTyped(id)
 	}
-	if percent(w, t.Delayed) {
+	if percent(w, t.Delayed) && !spec.Ordered {
 		m.Delay = n.run.delay(drawDelay(w, t.Horizon))
 	}
-	n.check.Sends(id, *m)
+	if !n.blackBox {
+		n.check.Sends(id, *m)
+	}
 }
 
 // repeat sometimes sends those of the messages that have an ID again: once, like a producer that
 // has missed the response, or several times, like a scheduler whose IDs recur.
-func (n *node) repeat(ids []int, messages []engine.Message) {
+func (n *node) repeat(batch []engine.Message) {
 	r := n.run
-	messages = slices.DeleteFunc(slices.Clone(messages), func(m engine.Message) bool {
+	batch = slices.DeleteFunc(slices.Clone(batch), func(m engine.Message) bool {
 		return m.ID == "" || m.NoDedup
 	})
-	if len(messages) == 0 {
+	if len(batch) == 0 || r.plan.Clients.Once {
 		return
 	}
-	ids = slices.DeleteFunc(slices.Clone(ids), func(id int) bool {
-		return !r.messages.IsIdempotent(id)
-	})
-	r.idempotent = append(r.idempotent, sentMessage{ids[0], messages[0]})
+	r.idempotent = append(r.idempotent, batch[0])
 	r.idempotent = r.idempotent[max(len(r.idempotent)-keptIdempotent, 0):]
 	if !r.w.Chance(1, 3) {
 		return
 	}
 	r.clients.Go(n.name+" repeater", func() {
 		r.e.Sleep(pick(r.w, 0, r.duration(0, 300*time.Millisecond), r.duration(0, 3*time.Second)))
-		n.produce(ids, messages)
+		n.produce(batch...)
 		interval := pick(r.w, 120*time.Millisecond, 1200*time.Millisecond) // see drawDedup
 		for range pick(r.w, 0, 0, 0, 3) {
 			r.e.Sleep(interval)
-			n.produce(ids, messages)
+			n.produce(batch...)
 		}
 	})
 }
@@ -233,18 +230,12 @@ func (n *node) repeat(ids []int, messages []engine.Message) {
 // keptIdempotent is how many idempotent messages a run keeps for repeatRecent.
 const keptIdempotent = 40
 
-type sentMessage struct {
-	id      int
-	message engine.Message
-}
-
 // repeatRecent sends some recent idempotent messages again, so that a change of the settings falls
 // between an original and its repeat.
 func (n *node) repeatRecent() {
 	r := n.run
 	for range min(len(r.idempotent), 4) {
-		m := pick(r.w, r.idempotent...)
-		n.produce([]int{m.id}, []engine.Message{m.message})
+		n.produce(pick(r.w, r.idempotent...))
 	}
 }
 
@@ -267,10 +258,10 @@ func (c *consumer) drawVisibility() time.Duration {
 func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	n, r := q.node, q.node.run
 	nothing := func(*engine.Internals) {}
-	if r.plan.Tracked.Entries == 0 {
+	if r.plan.Tracked.Entries == 0 && !r.plan.hasReplicas() {
 		return nothing
 	}
-	mayBeEmbedded := r.cluster == nil && !q.internal && !q.abandoned && !r.plan.FromFile
+	mayBeEmbedded := r.plan.Machines == 1 && !q.internal && !q.abandoned && !r.plan.FromFile
 	if mayBeEmbedded && r.w.Chance(1, 2) {
 		return nothing
 	}
@@ -278,7 +269,10 @@ func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	if !q.internal { // a redrive has set this itself
 		q.req.Tentative = true
 	}
-	returned := n.check.PassesOn()
+	returned := func() {}
+	if !n.blackBox {
+		returned = n.check.PassesOn()
+	}
 	return func(eng *engine.Internals) {
 		returned()
 		plain := func(d *engine.Delivery) bool { return d.DeliveryCount == 0 }
@@ -319,7 +313,9 @@ func (q *consumeCall) abandon(eng *engine.Internals) {
 // confirm tells the checkers and the owner that the response has been sent.
 func (q *consumeCall) confirm(eng *engine.Internals) {
 	n := q.node
-	n.check.Sent(q.deliveries)
+	if !n.blackBox {
+		n.check.Sent(q.deliveries)
+	}
 	if n.member != nil {
 		n.member.Confirm(q.deliveries)
 		return
@@ -338,13 +334,13 @@ func (c *consumer) retry(h held) bool {
 	r := c.node.run
 	// Multiplying by 37 scatters the poison messages among the consecutive IDs.
 	poison := h.message*37%100 < r.plan.Tracked.Poison && h.delivery.DeliveryCount < poisonLimit
-	if !poison && !r.w.Chance(1, 8) {
+	if !poison && !percent(r.w, r.plan.Clients.Retry) {
 		return false
 	}
 	delay := r.delay(drawDelay(r.w, r.plan.Tracked.Horizon))
-	text := pick(r.w, "", fmt.Sprint("error ", h.handle.Nonce), fmt.Sprint("é ", h.handle.Nonce))
+	text := pick(r.w, "", fmt.Sprint(check.FailureText(h.delivery.Payload), " é ", h.handle.Nonce))
 	// A topic that expires messages must refuse this backoff, and any other must keep the message.
-	if r.plan.Retention > 0 && h.delivery.DeliveryCount == 1 && r.w.Chance(1, 6) {
+	if r.plan.Retention >= time.Hour && h.delivery.DeliveryCount == 1 && r.w.Chance(1, 6) {
 		c.apply(h, private.Action{
 			Op:    private.OpNackAfter,
 			For:   r.plan.Retention + time.Minute,
@@ -391,31 +387,9 @@ func (c *consumer) apply(h held, a private.Action) {
 func (c *consumer) intend(h *held, a private.Action) {
 	h.needsSetting = a.For > 0 || a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter ||
 		a.Op == private.OpReject
-	c.node.run.messages.Intends(h.handle.Nonce, a)
-}
-
-// startTracked starts the tasks that only a run with tracked topics has. In a cluster they switch
-// nodes like other clients.
-func (n *node) startTracked() {
-	r, t := n.run, n.run.plan.Tracked
-	if t.Entries == 0 {
-		return
+	if !c.node.blackBox {
+		c.node.run.messages.Intends(h.handle.Nonce, a)
 	}
-	r.clients.Go(n.name+" retry operator", n.retuneLoop)
-	r.clients.Go(n.name+" delayer", n.delayLoop)
-	if t.Redrive > 0 {
-		r.clients.Go(n.name+" redriver", n.redriveLoop)
-	}
-}
-
-// rest sleeps for a random time up to d, or until the traffic ends, and reports whether the traffic
-// goes on.
-func (r *run) rest(d time.Duration) bool {
-	d = max(d, r.plan.Grid, time.Microsecond) // or every wait would be 0, and the caller would spin
-	for end := r.e.Now().Add(r.randomWait(d)); r.e.Now() < end && !r.stopping; {
-		r.e.Sleep(min(end.Sub(r.e.Now()), r.plan.Traffic/20+time.Millisecond))
-	}
-	return !r.stopping
 }
 
 // retuneLoop links the topics to dead-letter topics, and then keeps changing their retry settings.
@@ -529,7 +503,6 @@ func (n *node) delayLoop() {
 func (n *node) sendDelayed(count int) {
 	r := n.run
 	topic := r.plan.Topics[0].Name
-	var ids []int
 	var messages []engine.Message
 	for range r.batchOf(r.size(produceBatch, count)) {
 		id, payload := r.messages.New(n.site(), topic, 0)
@@ -540,10 +513,9 @@ func (n *node) sendDelayed(count int) {
 			Delay:     drawDelay(r.w, r.plan.Tracked.Horizon),
 		}
 		n.check.Sends(id, m)
-		ids = append(ids, id)
 		messages = append(messages, m)
 	}
-	n.produce(ids, messages)
+	n.produce(messages...)
 }
 
 // redriveLoop redrives the messages of a dead-letter topic from time to time.
@@ -553,6 +525,14 @@ func (n *node) redriveLoop() {
 	for len(r.plan.Topics) > 1 && r.rest(r.plan.Tracked.Redrive) {
 		n := n.next()
 		from := 1 + r.w.Choose(len(r.plan.Topics)-1)
+		if n.blackBox {
+			request := engine.RedriveRequest{Topic: r.plan.Topics[from].Name, Max: 10}
+			_ = n.try("redrive", func(b *clusternode.Node) error { // the history needs no outcome
+				n.redriving(request.Topic)
+				return errOf(b.Redrive(request))
+			})
+			continue
+		}
 		c, request := n.newConsumer(from), r.drawRedrive(from)
 		c.partition = request.Partition.Index()
 		n.call("redrive", time.Minute, func(eng *engine.Internals) {
@@ -625,244 +605,6 @@ func (d *redriver) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []erro
 		errs[i] = d.ackLocally(d.eng, d.held[at])
 	}
 	return errs
-}
-
-// trackedScripts sometimes replace the script of a run with tracked topics.
-var trackedScripts = []finalScript{
-	{"a ledger lies beyond the end of its log", 1, time.Minute, ledgerBeyondLog},
-	{"the disk fails under a dead letter", 1, time.Minute, failedForward},
-	{"an ID recurs behind a backlog", 1, time.Minute, recurringID},
-	{"open jobs outlive the retention", 1, time.Minute, outlivedRetention},
-	{"a delayed message waits for its partition", 1, time.Minute, delayDuringOutage},
-	{"a message grows old", 1, time.Minute, oldMessage},
-	{"a response is lost", 1, time.Hour, lostResponse},
-}
-
-// lostResponse checks that a lease which reached no consumer ends within seconds (RTY-16). A node
-// does not always notice the loss, so it takes a few tries.
-func lostResponse(s *stage) {
-	for range 4 {
-		s.put(0)
-		q := s.client().newCall(stepTimeout)
-		q.abandoned = true
-		s.node.call("consume", time.Minute, q.ask)
-		forTransfer := time.Duration(s.run.plan.Size/(64<<10)) * time.Second
-		s.ack(s.mustWithin("RTY-16", 0, stepTimeout+forTransfer))
-	}
-}
-
-// recurringID produces one message again and again behind a backlog, while the limits of
-// deduplication change, the node restarts and its ledger is repaired. The checkers decide which
-// records must be delivered (RTY-11, RTY-12).
-func recurringID(s *stage) {
-	n, r := s.node, s.run
-	retune := func(window time.Duration, records int) {
-		n.retune(s.spec, engine.TopicPatch{DedupWindow: &window, DedupRecords: &records})
-	}
-	retune(2*time.Second, pick(r.w, 0, 3))
-	s.putMany(0, pick(r.w, 0, 20))
-	id, m := n.newMessage(s.spec)
-	m.Key = nil
-	m.Partition = engine.Pin(0)
-	m.ID = "recurring"
-	n.check.Sends(id, m)
-	for range 10 {
-		s.send([]int{id}, []engine.Message{m})
-		r.e.Sleep(700 * time.Millisecond)
-		switch r.w.Choose(8) {
-		case 0:
-			retune(drawDedup(r.w))
-		case 1, 2:
-			s.restart(nil)
-		}
-	}
-	retune(drawDedup(r.w))
-	if r.w.Chance(1, 2) {
-		r.e.Sleep(stepTimeout) // for the ledger to be opened and written
-		n.check.Tampered(s.key(0))
-		s.restart(func() { s.byHand(s.dir(0), quarantineIfAny) })
-	}
-	for {
-		h, err := s.take(0, stepTimeout)
-		if err != nil {
-			return
-		}
-		s.ack(h)
-	}
-}
-
-// quarantineIfAny does what narad repair does.
-func quarantineIfAny(dir vfs.Dir) error {
-	if err := ledger.Quarantine(dir); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
-
-// putDelayed produces a message to partition 0 for each delay.
-func (s *stage) putDelayed(delays ...time.Duration) {
-	var ids []int
-	var messages []engine.Message
-	for _, delay := range delays {
-		id, payload := s.run.messages.New(s.node.name, s.spec.Name, 0)
-		m := engine.Message{
-			Topic:     s.spec.Name,
-			Partition: engine.Pin(0),
-			Payload:   payload,
-			Delay:     delay,
-		}
-		s.node.check.Sends(id, m)
-		ids = append(ids, id)
-		messages = append(messages, m)
-	}
-	s.send(ids, messages)
-}
-
-// outlivedRetention leaves a few jobs open for hours, among finished ones. They are waiting, in
-// backoff or delayed, and all must stay (RTY-03). The finished ones must give up their space
-// (RET-05).
-func outlivedRetention(s *stage) {
-	const away = 2*time.Hour + 20*time.Minute
-	r := s.run
-	s.restart(func() { // shorter ticks over hours would be slow to simulate
-		r.plan.Tick = 100 * time.Millisecond
-		s.node.check.Ticks(r.plan.Tick)
-	})
-	s.node.retune(s.spec, engine.TopicPatch{
-		Retention: new(time.Hour), Expire: new(false), MaxDeliveries: new(0), DeadLetterTopic: new(""),
-	})
-	s.sendJobs()
-	open := s.ackMostJobs()
-	for _, h := range open {
-		s.client().apply(h, private.Action{Op: private.OpNackAfter, For: pick(r.w, 0, away)})
-	}
-	delays := slices.Repeat([]time.Duration{away}, pick(r.w, 1, 12))
-	s.putDelayed(delays...)
-	s.stored(0, pinnedJobs+len(delays))
-	r.e.Sleep(time.Minute) // a crash undoes no ack that is this old
-	s.maybeRestart()
-	r.e.Sleep(away + time.Minute)
-	s.awaitCompacted()
-	s.maybeRestart()
-	for range len(open) + len(delays) {
-		s.ack(s.must("RTY-03", 0))
-	}
-}
-
-// oldMessage lets a message reach more than half of its retention. It was acked, and must
-// still suppress a repeat of its ID (RTY-12).
-func oldMessage(s *stage) {
-	n, r := s.node, s.run
-	s.restart(func() { // shorter ticks over hours would be slow to simulate
-		r.plan.Tick = 100 * time.Millisecond
-		n.check.Ticks(r.plan.Tick)
-	})
-	n.retune(s.spec, engine.TopicPatch{
-		Retention: new(time.Hour), DedupWindow: new(time.Hour), Expire: new(r.w.Chance(1, 2)),
-	})
-	id, m := n.newMessage(s.spec)
-	m.Key = nil
-	m.Partition = engine.Pin(0)
-	m.ID = "old"
-	m.Delay = 0
-	n.check.Sends(id, m)
-	s.send([]int{id}, []engine.Message{m})
-	s.ack(s.must("INV-02", 0))
-	r.e.Sleep(35 * time.Minute)
-	s.maybeRestart()
-	s.send([]int{id}, []engine.Message{m})
-	if h, err := s.take(0, stepTimeout); err == nil {
-		s.ack(h)
-	}
-}
-
-// delayDuringOutage lets most of a delay pass while the partition takes no commits. The checkers
-// require that the message is neither early nor late (RTY-05).
-func delayDuringOutage(s *stage) {
-	const delay = 25 * time.Second
-	s.breakFirst()
-	s.putDelayed(delay)
-	s.run.e.Sleep(12 * time.Second)
-	s.maybeRestart()
-	s.node.m.ClearFaults()
-	s.node.failing = false
-	// The quiescence checks end with the traffic, so the only sign of a late message is an empty
-	// response to a consume that began after the delay (RTY-07). One long wait would hide that, so
-	// poll every second.
-	for range delay / time.Second {
-		asked := s.run.w.Now()
-		h, err := s.take(0, time.Second)
-		if err == nil {
-			s.ack(h)
-			return
-		}
-		// take passes only deliveries to the checkers, so report the empty response here.
-		if errors.Is(err, engine.ErrEmpty) {
-			if err := s.node.check.Empty(s.spec.Name, 0, asked); err != nil {
-				s.run.w.Fail(err)
-			}
-		}
-	}
-	s.ack(s.must("RTY-05", 0))
-}
-
-// failedForward fails the disk just as a message becomes a dead letter. The message must stay in
-// its topic until it can be read, and its dead letter can be appended to the WAL (RTY-03).
-func failedForward(s *stage) {
-	n, r := s.node, s.run
-	s.restart(func() { r.plan.CacheBytes = 1 })
-	dead := &stage{r, n, engine.TopicSpec{Name: "scene-dead", Partitions: 1, Tracked: true}}
-	n.createTopic(dead.spec)
-	patch := engine.TopicPatch{MaxDeliveries: new(2), DeadLetterTopic: &dead.spec.Name}
-	kill := private.Action{Op: private.OpReject}
-	n.retune(s.spec, patch)
-	s.put(0)
-	h := s.must("INV-02", 0)
-	s.put(0) // evicts the first message from the cache
-	s.ack(s.must("INV-02", 0))
-	faults := pick(r.w, sim.FaultPlan{NoSpace: 1e6}, sim.FaultPlan{WriteEIO: 1e6},
-		sim.FaultPlan{SyncLost: 1e6})
-	faults.Only = isWAL
-	if r.w.Chance(1, 2) {
-		faults = sim.FaultPlan{ReadEIO: 1e6, Only: isPartitionLog}
-	}
-	s.fails(faults)
-	s.client().apply(h, kill)
-	r.e.Sleep(stepTimeout)
-	n.m.ClearFaults()
-	if n.check.Latched() {
-		n.m.CrashProcess()
-		s.boot()
-	}
-	dead.ack(dead.must("RTY-03", 0))
-	(&operator{node: n}).delete(dead.spec.Name)
-}
-
-// ledgerBeyondLog installs a ledger that refers to offsets beyond the end of its log, as if the log
-// had lost records. The engine must truncate the ledger, or it would hide or delay the new messages
-// that reuse those offsets (RTY-03, RTY-05).
-func ledgerBeyondLog(s *stage) {
-	s.put(0)
-	s.ack(s.must("INV-02", 0))
-	now := s.node.m.Wall().UnixMilli()
-	stale := ledger.State{
-		Mark: 3 + int64(s.run.w.Choose(5)), ClockMs: now, WallMs: now,
-		Entries: []ledger.Entry{{
-			Offset:    2,
-			DueMs:     now + time.Hour.Milliseconds(),
-			ArrivedMs: now,
-			Failures:  1,
-		}},
-	}
-	s.node.check.Tampered(s.key(0))
-	s.restart(func() {
-		b := ledger.Encode(s.node.check.Identity(s.key(0)), stale)
-		s.byHand(s.dir(0), func(d vfs.Dir) error { return vfs.ReplaceFile(d, ledger.JournalName, b) })
-	})
-	for range 3 {
-		s.put(0)
-		s.ack(s.must("RTY-03", 0))
-	}
 }
 
 // ledgerFaults is an additional kind of disk fault for runs with tracked topics.

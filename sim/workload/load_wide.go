@@ -13,6 +13,11 @@ import (
 // power loss can tear it, and with enough acks it overflows. The checkers verify which acks survive
 // either case.
 
+func init() {
+	registerLocalLoop("wide", func(p *plan) bool { return p.Wide > 0 }, (*node).wideLoop)
+	registerLocalLoop("tears", func(p *plan) bool { return p.Wide > 0 }, (*node).tearLoop)
+}
+
 // wide makes a plan ack enough messages ahead to tear a slot, or to overflow it.
 func wide(w *sim.World, p *plan) { widen(w, p, pick(w, wideTorn, wideTorn, wideFull)) }
 
@@ -97,7 +102,7 @@ func (n *node) produceWide(spec engine.TopicSpec) {
 		messages[i].Key = nil
 		messages[i].Partition = engine.Pin(0)
 	}
-	n.produce(ids, messages)
+	n.produce(messages...)
 }
 
 // tearLoop cuts the power while a multi-sector window is written but unsynced.

@@ -63,7 +63,6 @@ type node struct {
 	changeFailed bool
 	topicsMade   bool // the plan's topics are known to exist
 	parked       int  // consumers that only wait
-	topics       topicHistories
 	cancelled    []*cancelledConsume
 	calls        int // requests in progress
 	// Recreating a topic discards the partitions that were added to it, so a produce to a new
@@ -129,6 +128,7 @@ func (n *node) newChecker() {
 		Files:        files(r.plan),
 		Messages:     r.messages,
 		Limits:       r.throttler.checker,
+		Pauses:       n.history.pauses,
 		IsInjected:   func(err error) bool { return n.faulted && ioError(err) },
 		SharedFlush:  r.plan.Platform == sim.MacOS,
 		LookupErrors: r.plan.LookupErrors,
@@ -161,7 +161,7 @@ func (n *node) unsynced(u sim.Unsynced) {
 
 // wallShift returns how far a power loss may shift a wall clock. The shifts add up, and the checks
 // of message delays tolerate only so much. A run with restores has too many power losses to stay
-// within that tolerance, and a serviceRun has almost none to spare. Those runs and scenario files
+// within that tolerance, and a service has almost none to spare. Those runs and scenario files
 // get no shift.
 func (p *plan) wallShift() time.Duration {
 	if p.hasRestores() || p.FromFile || p.service() != "" {
@@ -199,26 +199,36 @@ func (n *node) crashed(kind sim.CrashKind, report disk.Report) {
 	n.killed = kind == sim.ProcessCrash
 	n.garbage = n.garbage || report.Garbage > 0
 	n.check.Crashed(kind, report)
-	for _, name := range n.topics.names {
-		n.topics.of(name).Crash(int64(n.run.w.Now()))
+	if n.run.cluster == nil { // in a cluster, a change may outlive the node that has proposed it
+		for _, name := range n.history.lifecycles.names {
+			n.history.lifecycles.of(name).Crash(int64(n.run.w.Now()))
+		}
 	}
 	n.run.watch.crashed(n, kind, report)
 	n.m.Mark(phaseDown)
 }
 
-// supervise boots the node and reboots it whenever it dies, until run.script takes over.
+// supervise boots the node and reboots it whenever its process exits, until a script takes over.
 func (n *node) supervise() {
-	for !n.stopped {
+	r := n.run
+	for !n.stopped && !n.gone {
+		if r.cluster != nil {
+			r.cluster.wearCursors(n)
+		}
 		n.boot()
 		proc := n.proc
 		proc.Wait()
-		if n.proc == proc { // run.script may already have started the next process
+		if n.proc == proc { // a script may already have started the next process
 			n.engine = nil
 		}
 		if n.stopped {
 			return
 		}
-		n.run.e.Sleep(n.downtime())
+		r.e.Sleep(n.downtime())
+		for n.held > 0 && !n.gone {
+			n.released = r.e.NewEvent()
+			n.released.Wait()
+		}
 	}
 }
 
@@ -357,15 +367,29 @@ const (
 
 func (a callOutcome) neverSent() bool { return a == unsent || a == omitted }
 
+// result returns what a client makes of a request for which the node has returned err.
+func (a callOutcome) result(err error) error {
+	switch a {
+	case responded:
+		return err
+	case unknown:
+		return engine.ErrOutcomeUnknown
+	}
+	return engine.ErrUnavailable
+}
+
+// unlimitedCall names the requests that the shrinker's Limits neither count nor skip, because the
+// run cannot go on without them.
+const unlimitedCall = "create topic"
+
 // call sends a request to the node, and waits up to timeout for the response. fn is the request: it
 // runs as a task of the node's process, so it dies with that process, and it may still be running
 // after a timeout. The caller may read fn's results only if the outcome is responded.
 func (n *node) call(name string, timeout time.Duration, fn func(*engine.Internals)) callOutcome {
 	e := n.run.e
 
-	// Limits neither count nor skip the creation of topics.
 	number := noNumber
-	if name != "create topic" {
+	if name != unlimitedCall {
 		if !n.run.draining {
 			number = n.run.operations
 		}
@@ -408,7 +432,7 @@ func (n *node) latency() time.Duration { return n.run.duration(0, 2*time.Millise
 // createTopics creates the plan's topics, retrying until each is known to exist.
 func (n *node) createTopics() {
 	if n.run.cluster != nil {
-		return // clusterRun.script has created them
+		return // clusterRun.setUp has created them
 	}
 	for _, spec := range slices.Backward(n.run.plan.Topics) { // dead-letter topics first
 		for !n.createTopic(spec) {
@@ -433,69 +457,4 @@ func (n *node) createTopic(spec engine.TopicSpec) (exists bool) {
 		n.run.usage.note("CreateTopic", &spec, err)
 		return string(t.ID), err
 	})
-}
-
-// watch periodically checks that leases expire on time (INV-23).
-func (n *node) watch() {
-	for !n.run.stopping {
-		n.run.e.Sleep(n.run.plan.every(700 * time.Millisecond))
-		if n.engine == nil || n.check.Closed() {
-			continue
-		}
-		n.check.Redelivery(n.proc.Env().Now())
-	}
-}
-
-// watchQuiet runs the checks that hold only while the node is quiescent, for example that no
-// consumer waits beside an available message, and that no lease lacks a holder (INV-17, INV-18).
-func (n *node) watchQuiet() {
-	every := 37 * time.Millisecond
-	if grid := n.run.plan.Grid; grid > 0 { // halfway between two grid instants
-		n.run.e.Sleep(grid / 2)
-		every = grid
-	}
-	for !n.run.stopping {
-		n.run.e.Sleep(n.run.plan.every(every))
-		switch {
-		case n.engine == nil || !n.proc.Quiet():
-		case n.check.Closed():
-			n.check.QuietClosing()
-		default:
-			n.check.Quiet(n.proc.Env().Now())
-			n.check.MatchesDisk(n.engine.Describe)
-			n.checkCancelled()
-			n.checkFigures()
-		}
-	}
-}
-
-// parkLoop keeps many consumers parked. Their tasks belong to the process and die with it.
-func (n *node) parkLoop() {
-	r := n.run
-	n.createTopics()
-	for !r.stopping {
-		n.call("park", time.Minute, n.park)
-		n.proc.WaitUntil(r.e.Now().Add(time.Second))
-		for n.parked > 0 && n.proc.Alive() && !r.stopping {
-			r.e.Sleep(100 * time.Millisecond)
-		}
-		r.e.Sleep(100 * time.Millisecond)
-	}
-}
-
-// park starts the plan's parked consumers as tasks of the node's process.
-func (n *node) park(eng *engine.Internals) {
-	n.parked = n.run.plan.Parked
-	n.run.spending.calls += n.parked
-	c := n.newConsumer(0)
-	for range n.parked {
-		n.proc.Env().Go("parked", func() {
-			defer func() { n.parked-- }()
-			q := c.newCall(3 * time.Second)
-			q.ask(eng)
-			for _, h := range c.accept(q) {
-				c.ackLocally(eng, h)
-			}
-		})
-	}
 }

@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -90,16 +89,6 @@ func (r *run) isDeposed(name string) bool {
 	return slices.ContainsFunc(r.nodes, func(n *node) bool {
 		return n.name == name && slices.ContainsFunc(r.leading[n], func(g int) bool { return r.newest[g] != n })
 	})
-}
-
-// decorate gives some messages of a tracked topic headers and attributes, by their numbers.
-func decorate(m *engine.Message, number int) {
-	if number%3 == 0 {
-		m.Headers = map[string]string{"number": fmt.Sprint(number), "text": "é"}
-	}
-	if number%4 == 0 {
-		m.Attributes = []engine.Attribute{{Name: "Number", Type: "Number", Value: fmt.Sprint(number)}}
-	}
 }
 
 // producing is called before one attempt to produce a batch. If the topic is replicated, it looks

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -32,6 +33,7 @@ type plan struct {
 	Consumers   int
 	Think       time.Duration // maximum pause between a producer's messages
 	Size        int           // maximum payload size, in bytes
+	Keys        int           // how many different keys the messages have; 0: ten
 	Crashes     int           // approximate number of crashes, pauses and stops by the nemesis
 	Wait        time.Duration // maximum consume wait
 	Pause       time.Duration // maximum pause after an empty consume
@@ -123,6 +125,11 @@ type clientMix struct {
 	Impatient int // of calls: disconnect before the response
 	Batch     int // of produces, consumes and acks: use a batch
 	Replay    int // of empty consumes: read an old message
+	// These apply to tracked topics.
+	Retry    int // fail or release it in a way that only such a topic has
+	OwnLease int // of consumes: ask for a visibility timeout
+
+	Once bool // a producer never sends a message a second time
 }
 
 // String implements fmt.Stringer.
@@ -294,6 +301,8 @@ func drawPlan(w *sim.World, policy sim.Policy) plan {
 		Impatient: w.Choose(6),
 		Batch:     pick(w, 0, 0, 10, 40),
 		Replay:    pick(w, 0, 5, 20),
+		Retry:     pick(w, 12, 12, 30),
+		OwnLease:  pick(w, 25, 25, 60),
 	}
 	p.Codec = pick(w, record.CodecNone, record.CodecNone, record.CodecZstd)
 	p.Level = pick(w, record.LevelFastest, record.LevelFastest, record.LevelDefault)
@@ -364,3 +373,5 @@ func percent(w *sim.World, n int) bool { return w.Chance(n, 100) }
 // changes reports whether topics may be deleted during the run, so that "no such topic" can be a
 // legitimate response.
 func (p *plan) changes() bool { return p.Churn > 0 || p.Cluster != nil }
+
+func (p *plan) keys() int { return cmp.Or(p.Keys, 10) }

@@ -103,7 +103,7 @@ func drawWorkload(w *sim.World, seed uint64, policy sim.Policy, profile Profile)
 		return namedPlan(w, policy, base)
 	}
 	if profile.hasDurableLeases(seed, policy) {
-		return durablePlan(w, seed, policy, profile)
+		return durablePlan(w, policy, profile)
 	}
 	if profile.isSteady(seed) {
 		return steadyPlan(w, seed, policy, profile)

@@ -49,6 +49,7 @@ func (r *run) dropTopics() {
 	hasSpareTopics := len(p.Topics) > 1 && !r.uses(redrives)
 	if hasSpareTopics && !r.tryEnterPart(topicPart, "all topics but the first") {
 		p.Topics = p.Topics[:1]
+		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 0, ""
 	}
 
 	for _, f := range []feature{mixedTopics, children, remoteChild} {

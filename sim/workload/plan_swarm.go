@@ -12,6 +12,11 @@ import (
 // Swarm testing gives each seed a random subset of features and faults. A run with everything
 // enabled would dilute each of them, and a scripted run only finds what its author expected.
 
+func init() {
+	registerInCluster((*run).followed, withBursts)
+	registerInCluster((*run).followed, func(f *clusterRun) part { return part{heal: f.age} })
+}
+
 // Prefixes of the keys in Result.Goals that name a run's features and the faults that struck it.
 const (
 	FeatureGoal = "feature: "

@@ -155,8 +155,7 @@ func (p *player) followChildren(parent string) {
 	f := p.cluster
 	follow := func(part part) {
 		if p.referee == nil {
-			f.parts = append(f.parts, part)
-			f.check.Observe(part.Observer)
+			f.addPart(part)
 			return
 		}
 		tellReferee := f.quorum.OnCommit
@@ -485,18 +484,14 @@ func (p *player) pending() string {
 	switch {
 	case p.referee != nil:
 		return p.referee.pending()
-	case p.cluster != nil:
-		return p.cluster.pending()
 	}
-	return p.undrained()
+	return p.run.pending()
 }
 
 func (p *player) finalChecks() error {
 	switch {
 	case p.referee != nil:
 		return p.referee.finalChecks()
-	case p.cluster != nil:
-		return p.cluster.finalChecks()
 	}
 	return p.run.finalChecks()
 }

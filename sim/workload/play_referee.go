@@ -39,10 +39,8 @@ func needsReferee(s *scenario.Scenario) bool {
 func (p *player) newReferee() *referee {
 	o := &referee{player: p, emptied: map[string]bool{}}
 	o.judge = &check.Replicas{Now: p.w.Now, Current: o.incarnation, Redrives: p.out.Has("redrive")}
-	p.counted = append(p.counted, o.judge.Checks)
 	if f := p.cluster; f != nil {
 		f.replicas = &replicasRun{clusterRun: f, judge: o.judge}
-		f.quorum.OnCommit = func(_, after *metastore.State) { o.judge.Committed(after) }
 	}
 	for _, t := range p.out.Topics {
 		if t.Spec.Replicas == 1 && !t.Remote {
@@ -104,7 +102,7 @@ func (o *referee) producer(n *node, ids []int) func(*engine.Internals) error {
 		m := &o.sent[id]
 		if id == o.judge.Next() {
 			m.Incarnation = o.incarnation(topic)
-			o.judge.New(*m)
+			o.judge.New(id, *m)
 			fresh = append(fresh, *m)
 		} else if !o.recognizes(m) {
 			o.judge.Redrives = true // relaxes the check: this retry may be stored twice

@@ -1,15 +1,12 @@
 package workload
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"narad/cluster"
-	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/internal/metastore"
@@ -17,12 +14,22 @@ import (
 	"narad/sim/check"
 )
 
-// This file has the workload for topics with three copies. Each partition belongs to a Raft group
+// This file adds topics with three copies. Each partition belongs to a Raft group
 // of three nodes. The traffic runs under the strikes of a cluster, which here also destroy volumes.
 // No accepted message may be lost (REP-02), and the groups must recover without an operator.
 //
 // After the drain come the scripts of script_replicas.go and the other replicas_ files. Each has
 // one known fault, and so can be checked more strictly than the traffic.
+
+func init() {
+	registerInCluster(func(r *run) bool { return r.uses(feature(ReplicasProfile)) }, func(f *clusterRun) part {
+		r := f.newReplicasRun()
+		p := r.judging()
+		p.setUp, p.traffic, p.heal = r.attachChildren, r.startTraffic, r.healGroups
+		p.scripts, p.finale = r.scripts, r.finale
+		return p
+	})
+}
 
 // ReplicasProfile runs the nodes and strikes of ClusterProfile with replicated topics. It also
 // destroys volumes, but only while every group has all its replicas. The nodes' checkers assume one
@@ -35,10 +42,8 @@ const (
 	deadLetters feature = "dead letters"
 	redrives    feature = "redrives"
 	idempotence feature = "idempotent produce"
-	purges      feature = "purges"
 	bitFlips    feature = "bit flips"
 	mixedTopics feature = "ordinary topics"
-	growth      feature = "growth"
 	twoLosses   feature = "two lost volumes" // in a quarter of the prompt runs
 )
 
@@ -79,13 +84,32 @@ func withReplicas(w *sim.World, p *plan) {
 	spec.Tracked = slices.Contains([]bool{on(delays), on(idempotence), on(deadLetters)}, true)
 	p.Topics = []engine.TopicSpec{spec}
 	if spec.Tracked {
-		p.Tracked.Entries = pick(w, 8, 64)
+		trackBlackBox(w, p)
 	}
 	if slices.Contains(p.Mix, string(deadLetters)) {
 		spec.Name = "dead"
 		p.Topics = append(p.Topics, spec)
 		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 1+w.Choose(3), spec.Name
-		p.note(redrives, w.Chance(1, 2))
+		// A purge would remove redriven messages whichever incarnation they were first produced to,
+		// and the judge does not model that.
+		if p.note(redrives, w.Chance(1, 2) && !slices.Contains(p.Mix, string(purges))) {
+			p.Tracked.Redrive = p.Traffic / 2
+		}
+	}
+}
+
+// trackBlackBox has the clients use the features of tracked topics that the plan has drawn.
+func trackBlackBox(w *sim.World, p *plan) {
+	p.Tracked = trackedPlan{Entries: pick(w, 8, 64), Horizon: 2 * time.Second}
+	p.Clients.Nack *= 3
+	p.Annotated = true
+	if slices.Contains(p.Mix, string(delays)) {
+		p.Tracked.Delayed, p.Tracked.Horizon = 50, 20*time.Second
+	}
+	// Deduplication compares the wall clocks of the nodes that accept a message and its repeat, so
+	// runs with skewed clocks use no IDs.
+	if slices.Contains(p.Mix, string(idempotence)) && !p.Cluster.has(clockSkew) {
+		p.Tracked.Named = 66
 	}
 }
 
@@ -96,90 +120,99 @@ type replicasRun struct {
 	*clusterRun
 	judge   *check.Replicas
 	history *recorder
-	topics  []engine.TopicSpec // those of the plan, then the ordinary one, then the children
-	expired bool               // the retention has passed
-	corrupt []*corruption      // all that were made, whether or not they have been repaired
-}
-
-// driveReplicas takes over from driveCluster once the nodes are registered.
-func (f *clusterRun) driveReplicas() error {
-	f.w.Go("script", f.newReplicasRun().script)
-	return f.w.Run(f.watch.limit(clusterTime))
+	expired bool          // the retention has passed
+	corrupt []*corruption // all that were made, whether or not they have been repaired
 }
 
 func (f *clusterRun) newReplicasRun() *replicasRun {
 	r := &replicasRun{clusterRun: f, history: f.recorders[0]}
 	f.replicas = r
 	r.judge = &check.Replicas{Now: f.w.Now, Current: r.incarnation, Redrives: r.uses(redrives)}
-	f.counted = append(f.counted, r.judge.Checks)
 	r.drawTopics()
-	f.parts = []part{members(f), withRemoteChild(f)}
-	f.quorum.OnCommit = func(before, after *metastore.State) {
-		r.judge.Committed(after)
-		for _, p := range f.parts {
-			if p.Committed != nil {
-				p.Committed(before, after)
-			}
-		}
-	}
 	return r
 }
 
-func (r *replicasRun) incarnation(topic string) engine.Incarnation {
-	t, _ := r.quorum.State().Topic(topic)
-	return t.ID
+// judging returns the part that tells the judge what clients see.
+func (r *replicasRun) judging() part {
+	return part{
+		draft: func(_ int, m *engine.Message) { m.Incarnation = r.incarnation(m.Topic) },
+		producing: func(_ *node, ids []int, batch []engine.Message) func(error) {
+			for i, id := range ids {
+				r.judge.New(id, batch[i])
+				r.judge.Sending(id)
+			}
+			return func(err error) {
+				for _, id := range ids {
+					r.judge.Responded(id, err)
+				}
+			}
+		},
+		consumed: func(q *consumeCall) {
+			for _, d := range q.deliveries {
+				r.verify(r.judge.Delivered(idOf(d.Payload), d))
+			}
+		},
+		settling: func(h held, op private.AckOp) func(error) {
+			return func(err error) {
+				if op == private.OpAck && !errors.Is(err, engine.ErrLeaseGone) {
+					r.judge.Acked(h.message, h.delivery)
+				}
+			}
+		},
+		pending:  r.judge.Unshipped,
+		verdict:  r.judge.Repeated,
+		Observer: check.Observer{Committed: r.checkNoGroups},
+	}
 }
 
-// setUp starts the nodes on a healthy network, and waits until all topics have all their copies.
-func (r *replicasRun) setUp() {
-	r.w.Net().Configure(healthyNet)
-	for _, n := range r.nodes {
-		r.switchOn(n)
+// attachChildren attaches most children at once, and the others during the traffic.
+func (r *replicasRun) attachChildren() {
+	for _, k := range r.judge.Children {
+		if r.w.Chance(2, 3) || r.plan.hasRestores() {
+			r.await("AVL-01", "could not attach "+k.Name, changeTimeout, func() string { return r.attach(k) })
+			continue
+		}
+		r.clients.Go("operator", func() {
+			for r.rest(r.plan.Traffic/3) && r.attach(k) != "" {
+			}
+		})
 	}
-	r.awaitReady()
-	r.createTopics()
+}
+
+func (r *replicasRun) startTraffic() {
+	r.clients.Go("producer", r.produceTogether)
+	r.clients.Go("nemesis", r.aim)
+	r.produceOrdinaryLoop()
+}
+
+// healGroups waits until the groups have recovered. Only one that has lost two copies of a record
+// needs an operator.
+func (r *replicasRun) healGroups() {
+	if lost := r.lostForGood(); len(lost) > 0 {
+		for _, c := range lost {
+			r.acceptLoss(c)
+		}
+		r.recoverGroups()
+	}
 	r.awaitComplete()
 }
 
-func (r *replicasRun) script() {
-	r.setUp()
-	for _, k := range r.judge.Children {
-		if r.w.Chance(2, 3) {
-			r.await("AVL-01", "could not attach "+k.Name, changeTimeout, func() string { return r.attach(k) })
-		} else {
-			r.clients.Go("operator", func() {
-				for r.rest(r.plan.Traffic/3) && r.attach(k) != "" {
-				}
-			})
-		}
-	}
-
-	r.w.Net().Configure(r.plan.Cluster.Net)
-	r.startClients()
-	r.clients.Go("producer", r.produceTogether)
-	r.clients.Go("nemesis", r.nemesis)
-	r.clients.Go("nemesis", r.aim)
-	r.clients.Go("operator", r.operate)
-	r.throttler.start(r.nodes[0])
-	r.sleep(r.plan.Traffic)
-	r.stopping = true
-	r.clients.Wait()
-
-	r.heal()
+func (r *replicasRun) scripts() {
 	r.judge.NoLostResponses, r.judge.NoFailover = r.plan.Cluster.Prompt, r.plan.Cluster.Prompt
-	r.drain()
 	r.driftApart()
-	// A run with stretched sizes is already slow, so it skips most scripts.
-	if r.isStretched() {
+	if r.isStretched() { // such a run is already slow, so it skips most scripts
 		r.loseLeader()
-		r.checkRetainedState()
-		r.w.Stop()
 		return
 	}
 	removed := r.leadersOldest()
 	r.handOver()
 	r.checkRemoved(removed)
-	r.checkRetainedState()
+}
+
+func (r *replicasRun) finale() {
+	if r.isStretched() {
+		return
+	}
 	r.expire()
 	r.losePower()
 	r.pinSpace()
@@ -198,92 +231,11 @@ func (r *replicasRun) script() {
 	r.loseTwoVolumes()
 	r.replay()
 	r.loseLastLog()
-	r.w.Stop()
 }
 
-func (r *replicasRun) startClients() {
-	for range r.plan.Producers {
-		r.clients.Go("producer", func() {
-			for r.rest(r.plan.Think) {
-				r.produce(r.anyNode())
-				if r.uses(mixedTopics) {
-					_ = r.produceOrdinary(r.anyNode()) // the judge has the outcome
-				}
-			}
-		})
-	}
-	for range r.plan.Consumers {
-		r.clients.Go("consumer", func() {
-			for r.rest(r.plan.Pause) {
-				r.consume(pick(r.w, r.topics[:1+r.w.Choose(len(r.topics))]...))
-			}
-		})
-	}
-}
-
-// heal ends all faults, and waits until the groups have recovered without an operator.
-func (r *replicasRun) heal() {
-	r.endFaults()
-	r.setPaused(false)
-	r.e.Sleep(10 * time.Second) // for connections that a fault has left half open
-	if lost := r.lostForGood(); len(lost) > 0 {
-		for _, c := range lost {
-			r.acceptLoss(c)
-		}
-		r.recoverGroups()
-	}
-	r.awaitComplete()
-	r.throttler.removeLimits(r.nodes[0])
-}
-
-// try sends a request to a node. err is meaningful only if it responded.
-func (r *replicasRun) try(n *node, what string, do func(*clusternode.Node) error) (callOutcome, error) {
-	var err error
-	if got := n.call(what, time.Minute, func(*engine.Internals) { err = do(n.member) }); got != responded {
-		return got, errors.New("no response")
-	}
-	return responded, err
-}
-
-// insist repeats a request until it succeeds. No fault may be active.
-func (r *replicasRun) insist(what string, do func(*clusternode.Node) error) {
-	r.await("AVL-01", "could not "+what, changeTimeout, func() string {
-		if _, err := r.try(r.anyNode(), "create topic", do); err != nil {
-			return err.Error()
-		}
-		return ""
-	})
-}
-
-// operate pauses, purges, grows and redrives topics until the traffic ends. It ignores the
-// outcomes, because the judge follows the metastore itself.
-func (r *replicasRun) operate() {
-	for r.rest(r.plan.Traffic / 3) {
-		switch f := pick(r.w, pausing, purges, growth, redrives, redrives); {
-		case !r.uses(f):
-		case f == pausing:
-			r.setPaused(r.w.Chance(1, 2))
-		case f == growth:
-			r.grow()
-		case f == purges:
-			r.purge()
-		case !r.uses(purges):
-			// Runs with purges do not redrive. A purge would remove redriven messages whichever
-			// incarnation they were first produced to, and the judge does not model that.
-			_, _ = r.try(r.anyNode(), "redrive", func(b *clusternode.Node) error {
-				r.nodeOf(b).redriving(r.plan.Topics[1].Name)
-				_, err := b.Redrive(engine.RedriveRequest{Topic: r.plan.Topics[1].Name, Max: 10})
-				return err
-			})
-		}
-	}
-}
-
-func (r *replicasRun) purge() {
-	_, _ = r.try(r.anyNode(), "purge", func(b *clusternode.Node) error {
-		_, err := b.PurgeTopic(r.plan.Topics[0].Name)
-		return err
-	})
+func (r *replicasRun) incarnation(topic string) engine.Incarnation {
+	t, _ := r.quorum.State().Topic(topic)
+	return t.ID
 }
 
 // aim arms crashes at the points of the replication code, and flips bits in stored records.
@@ -299,99 +251,39 @@ func (r *replicasRun) aim() {
 	}
 }
 
-// produce sends a message or a batch, and repeats it if it is idempotent.
-func (r *replicasRun) produce(n *node) {
-	spec, first := r.plan.Topics[0], r.judge.Next()
-	count := 1
-	if percent(r.w, r.plan.Clients.Batch) {
-		count = 2 + r.w.Choose(20)
-	}
-	batch := make([]engine.Message, r.batchOf(r.size(produceBatch, count)))
-	// Deduplication compares the wall clocks of the nodes that accept a message and its repeat, so
-	// runs with skewed clocks use no IDs.
-	named := r.uses(idempotence) && !r.has(clockSkew) && r.w.Chance(2, 3)
-	for i := range batch {
-		m := &batch[i]
-		*m = r.draft(spec.Name)
-		switch r.w.Choose(3) {
-		case 1:
-			m.Key = []byte(r.pad(keyBytes, fmt.Sprint(r.w.Choose(5))))
-		case 2:
-			m.Partition = engine.Pin(int32(r.w.Choose(spec.Partitions)))
-		}
-		if named {
-			m.ID = r.pad(idBytes, fmt.Sprint("id", first+i))
-		}
-		if r.uses(delays) && r.w.Chance(1, 2) {
-			m.Delay = r.delay(drawDelay(r.w, 20*time.Second))
-		}
-		if spec.Tracked {
-			decorate(m, first+i)
-		}
-		r.judge.New(*m)
-	}
-	for again := true; again; n = r.anyNode() {
-		_ = r.submit(n, first, batch...) // the judge has the outcome
-		again = named && r.w.Chance(1, 2) && r.rest(time.Second)
-	}
-}
-
 // produceTogether now and then sends a few messages to one partition within milliseconds. Its group
 // then has several log entries in different stages of their commit.
 func (r *replicasRun) produceTogether() {
 	for r.plan.Producers > 0 && r.rest(r.plan.Traffic/2) {
 		for range 4 {
 			r.clients.Go("producer", func() {
-				_ = r.produceToFirst(r.anyNode()) // the judge has the outcome
+				_ = r.produceToFirst(r.anyNode()) // the history has the outcome
 			})
 			r.e.Sleep(r.w.Duration(0, 3*time.Millisecond))
 		}
 	}
 }
 
-// draft returns the next message, which the caller must register with the judge.
+// draft returns a new message without a key, a partition or attributes.
 func (r *replicasRun) draft(topic string) engine.Message {
-	padding := strings.Repeat("x", r.w.Choose(r.plan.Size))
-	return engine.Message{
-		Topic: topic, Incarnation: r.incarnation(topic),
-		Payload: fmt.Appendf(nil, "m%09d %s", r.judge.Next(), padding),
-	}
+	_, m := r.nodes[0].newMessage(engine.TopicSpec{Name: topic, Partitions: 1})
+	m.Key, m.Partition = nil, engine.PartitionSelector{}
+	return m
 }
 
-// submit makes one attempt to produce registered messages, whose numbers begin with first.
-func (r *replicasRun) submit(n *node, first int, batch ...engine.Message) error {
-	r.watch.producesFrom(r.run, first, len(batch))
-	accepted, end := r.producing(batch, !slices.Contains(r.judge.Single, batch[0].Topic))
-	defer end()
-	_, err := r.try(n, "produce", func(b *clusternode.Node) error {
-		for i := range batch {
-			r.judge.Sending(first + i)
-		}
-		err := send(r.queueOf(b), batch)
-		r.logProduced(err, batch...)
-		for i := range batch {
-			r.judge.Responded(first+i, err)
-		}
-		if err == nil {
-			accepted()
-		}
-		return err
-	})
-	return err
+// produceSome makes one attempt to produce what a producer of the traffic would.
+func (r *replicasRun) produceSome() {
+	n := r.anyNode()
+	_ = n.produceOnce(n.drawBatch(r.plan.Topics[0])...) // the history has the outcome
 }
 
-// produceOne registers a message and makes one attempt to produce it.
-func (r *replicasRun) produceOne(n *node, m engine.Message) error {
-	id := r.judge.Next()
-	r.judge.New(m)
-	return r.submit(n, id, m)
+// sweep consumes and acks a batch of the first topic. It reports whether there was a message.
+func (r *replicasRun) sweep() bool {
+	return r.runningNode().newConsumer(0).sweep(pick(r.w, 0, time.Second))
 }
 
-func (r *replicasRun) report(err error) {
-	if err != nil {
-		r.w.Fail(err)
-	}
-}
+// missing describes the first accepted message that the plan's topics still owe, or returns "".
+func (r *replicasRun) missing() string { return r.history.missing(topicNames(r.plan.Topics)...) }
 
 // runningNode picks a node that is up, if there is one.
 func (r *replicasRun) runningNode() *node {
@@ -400,119 +292,6 @@ func (r *replicasRun) runningNode() *node {
 		return r.anyNode()
 	}
 	return pick(r.w, up...)
-}
-
-// receive leases some messages through any node, and returns them with their numbers.
-func (r *replicasRun) receive(spec engine.TopicSpec) ([]*engine.Delivery, []int) {
-	req := &private.ConsumeRequest{Topic: spec.Name, Wait: pick(r.w, 0, time.Second)}
-	req.Wait /= time.Duration(1 + len(r.judge.Children)/fewChildren) // a drain polls each child
-	count := r.size(consumeBatch, pick(r.w, 1, 5, 30))
-	return r.receiveAt(r.runningNode(), req, count)
-}
-
-func (r *replicasRun) receiveAt(
-	n *node, req *private.ConsumeRequest, count int,
-) ([]*engine.Delivery, []int) {
-	asked := r.e.Now()
-	var got []*engine.Delivery
-	var ids []int
-	_, err := r.try(n, "consume", func(b *clusternode.Node) (err error) {
-		req.Tentative = true // like a server's consume, whose leases outlast a handover
-		got, err = r.directQueueOf(b).ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
-		for _, d := range got {
-			id, _ := check.MessageID(d.Payload) // the judge compares the whole payload
-			r.logDelivered("consume", d)
-			r.report(r.judge.Delivered(id, d))
-			ids = append(ids, id)
-		}
-		r.report(r.judge.Consumed(n.name, req.Topic, asked, got))
-		b.Confirm(got)
-		return err
-	})
-	if err != nil {
-		return nil, nil
-	}
-	return got, ids
-}
-
-// consume takes some messages and settles them through any node. It reports whether there were any.
-func (r *replicasRun) consume(spec engine.TopicSpec) bool {
-	got, ids := r.receive(spec)
-	r.settle(got, ids)
-	return len(got) > 0
-}
-
-func (r *replicasRun) settle(got []*engine.Delivery, ids []int) {
-	if n := r.sizeUpTo(ackBatch, 1, len(got)); n > 1 {
-		r.ack(got[:n], ids[:n])
-		got, ids = got[n:], ids[n:]
-	}
-	for i, d := range got {
-		switch {
-		case !r.stopping && percent(r.w, r.plan.Clients.Forget):
-		case !r.stopping && percent(r.w, 3*r.plan.Clients.Nack):
-			_, _ = r.try(r.anyNode(), "nack", func(b *clusternode.Node) error {
-				return r.queueOf(b).Nack(d.Topic, d.Handle)
-			})
-		default:
-			r.ack(got[i:i+1], ids[i:i+1])
-		}
-	}
-}
-
-// ack acks one message by itself, and several as a batch.
-func (r *replicasRun) ack(ds []*engine.Delivery, ids []int) {
-	errs := make([]error, len(ds))
-	outcome, failure := r.try(r.runningNode(), "ack", func(b *clusternode.Node) error {
-		if len(ds) == 1 {
-			errs[0] = r.queueOf(b).Ack(ds[0].Topic, ds[0].Handle)
-		} else {
-			errs = r.directQueueOf(b).AckDeliveries(ds, private.OpAck)
-		}
-		for i, d := range ds {
-			r.logSettled("ack", d.Topic, d.Handle, errs[i])
-		}
-		return nil
-	})
-	for i, d := range ds {
-		err := cmp.Or(failure, errs[i])
-		if !outcome.neverSent() && !errors.Is(err, engine.ErrLeaseGone) {
-			r.judge.Acked(ids[i], d)
-		}
-	}
-}
-
-// drain consumes until every accepted message is acked, and nothing more is ready.
-func (r *replicasRun) drain() {
-	sweep := func(pending func() string) func() string {
-		return func() string {
-			for _, spec := range r.topics {
-				for r.consume(spec) {
-				}
-			}
-			return pending()
-		}
-	}
-	r.await("REP-02", "an accepted message is lost", drainLimit, sweep(r.missing))
-	if r.missingCopy() != "" {
-		r.await("REP-07", "a child lacks a message", drainLimit, sweep(r.missingCopy))
-	}
-	r.history.drained(topicNames(r.topics)...)
-	r.report(r.judge.Repeated())
-}
-
-// missing describes the first accepted message that its own topic still owes, or returns "".
-func (r *replicasRun) missing() string {
-	isChild := func(spec engine.TopicSpec) bool { return r.quorum.State().Parent(spec.Name) != "" }
-	return r.history.missing(topicNames(slices.DeleteFunc(slices.Clone(r.topics), isChild))...)
-}
-
-// missingCopy is like missing, and includes the children.
-func (r *replicasRun) missingCopy() string {
-	if len(r.judge.Children) == 0 {
-		return ""
-	}
-	return cmp.Or(r.history.missing(topicNames(r.topics)...), r.judge.Unshipped())
 }
 
 // leader returns the node that leads a group in the highest term, or nil.
@@ -543,6 +322,22 @@ func (f *clusterRun) incomplete() string {
 		}
 	}
 	return ""
+}
+
+// awaitGroups waits until every Raft group has all its replicas, and keeps them for longer than it
+// takes a leader to notice a loss. No fault may be active.
+func (f *clusterRun) awaitGroups() {
+	if !f.plan.hasReplicas() {
+		return
+	}
+	f.await("REP-02", "a group lacks a copy despite having no faults", drainLimit, func() string {
+		for end := f.e.Now().Add(2 * time.Second); f.e.Now() < end; f.e.Sleep(100 * time.Millisecond) {
+			if why := f.incomplete(); why != "" {
+				return why
+			}
+		}
+		return ""
+	})
 }
 
 func (r *replicasRun) awaitComplete() {

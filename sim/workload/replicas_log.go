@@ -70,10 +70,10 @@ func (r *replicasRun) damageRecentEntries() {
 // of its own. It returns the payloads of those that were accepted.
 func (r *replicasRun) produceOneByOne(n *node, count int) (accepted [][]byte) {
 	for range count {
-		m := r.draft(r.topics[0].Name)
+		m := r.draft(r.plan.Topics[0].Name)
 		m.Partition = engine.Pin(0)
 		m.Payload = append(m.Payload, bytes.Repeat([]byte("x"), vfs.SectorSize)...)
-		if r.produceOne(n, m) == nil {
+		if n.produceOnce(m) == nil {
 			accepted = append(accepted, m.Payload)
 		}
 	}
@@ -113,7 +113,7 @@ func (r *replicasRun) damageEntry(n *node, payload []byte, mayLoseRest bool) {
 		}
 		r.must(d.Sync(f.ino))
 		r.w.Notef(sim.FaultLine, "nemesis: on %s, %s %s at byte %d", n.name, f.path, how, at)
-		r.check.Goal("recent Raft entries were damaged while a replica lagged")
+		r.goal("recent Raft entries were damaged while a replica lagged")
 		return
 	}
 }

@@ -44,7 +44,7 @@ func (c *corruption) overlaps(key engine.Key, from, to int64) bool {
 func (f storedFrame) end() int64 { return f.base + int64(len(f.ids)) }
 
 // firstPartition and neighborPartition return two partitions of the first group.
-func (r *replicasRun) firstPartition() engine.Key { return engine.Key{Topic: r.topics[0].Name} }
+func (r *replicasRun) firstPartition() engine.Key { return engine.Key{Topic: r.plan.Topics[0].Name} }
 
 func (r *replicasRun) neighborPartition() engine.Key {
 	key, placement := engine.Key{Topic: neighborTopic}, r.quorum.State().Placement(neighborTopic)
@@ -57,7 +57,7 @@ func (r *replicasRun) neighborPartition() engine.Key {
 func (r *replicasRun) produceTo(key engine.Key) {
 	m := r.draft(key.Topic)
 	m.Partition = engine.Pin(key.Partition)
-	_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
+	_ = r.anyNode().produceOnce(m) // the history has the outcome
 }
 
 // firstSeats returns the nodes that hold the first group, beginning with a random one.
@@ -82,7 +82,7 @@ func (r *replicasRun) flipRandomly(n *node) {
 		}
 	}
 	if r.w.Chance(1, 2) {
-		flip(n, engine.Key{Topic: r.topics[0].Name, Partition: int32(r.w.Choose(r.topics[0].Partitions))})
+		flip(n, engine.Key{Topic: r.plan.Topics[0].Name, Partition: int32(r.w.Choose(r.plan.Topics[0].Partitions))})
 		return
 	}
 	seats := r.firstSeats()
@@ -97,7 +97,7 @@ func (r *replicasRun) flipRandomly(n *node) {
 // records were ever corrupted on another node. It returns nil if there is none.
 func (r *replicasRun) flipBit(n *node, key engine.Key, last int) *corruption {
 	frames, err := framesOf(n.m.Disk(), key)
-	r.report(err)
+	r.verify(err)
 	frames = slices.DeleteFunc(frames[max(len(frames)-last, 0):], func(f storedFrame) bool {
 		return slices.ContainsFunc(r.corrupt, func(c *corruption) bool {
 			return c.node != n && c.overlaps(key, f.base, f.end())
@@ -114,7 +114,7 @@ func (r *replicasRun) flipBitIn(n *node, key engine.Key, f storedFrame) *corrupt
 		f.base, key, n.name)
 	n.m.Rot(f.path, f.file, f.at*8+int64(r.w.Choose(int(f.size)*8)))
 	n.recordRot(key.Topic, nil) // the other copies have the messages
-	r.check.Goal("a replica was corrupted")
+	r.goal("a replica was corrupted")
 	group := r.quorum.State().Placement(key.Topic).Of(key.Partition).Group
 	c := &corruption{node: n, key: key, group: group, frame: f}
 	r.corrupt = append(r.corrupt, c)
@@ -179,7 +179,7 @@ func (r *replicasRun) damageEveryCopy() {
 			n.m.CrashProcess()
 		}
 	}
-	r.check.Goal("every copy of a group was damaged")
+	r.goal("every copy of a group was damaged")
 	r.e.Sleep(5 * time.Second)
 	r.awaitReady()
 	r.awaitComplete()
@@ -189,7 +189,7 @@ func (r *replicasRun) damageEveryCopy() {
 // flipLastRecord corrupts the last frame of a node's copy, whatever the other nodes have there.
 func (r *replicasRun) flipLastRecord(n *node, key engine.Key) *corruption {
 	frames, err := framesOf(n.m.Disk(), key)
-	r.report(err)
+	r.verify(err)
 	if len(frames) == 0 {
 		return nil
 	}
@@ -255,11 +255,11 @@ func canRead(d *disk.Disk, key engine.Key, f storedFrame) bool {
 // group (G5 in package group).
 func (r *replicasRun) acceptLoss(c *corruption) {
 	lost := claims{}
-	for _, spec := range r.topics {
+	for _, spec := range r.topics() {
 		for _, id := range c.frame.ids {
 			lost[check.Claim{Topic: spec.Name, Message: id}] = true
 		}
 	}
 	c.node.recordLoss(history.Disaster, lost, c.node.history.partitionsOf(c.group-1))
-	r.check.Goal("a last replica was corrupt")
+	r.goal("a last replica was corrupt")
 }

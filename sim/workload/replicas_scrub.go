@@ -43,7 +43,7 @@ func (r *replicasRun) scrubDamageAway() {
 	hitsAnEnd := false
 	for _, n := range damaged {
 		frames, err := framesOf(n.m.Disk(), key)
-		r.report(err)
+		r.verify(err)
 		if c := r.flipBit(n, key, 3); c != nil {
 			flips = append(flips, c)
 			hitsAnEnd = hitsAnEnd || c.frame.base == frames[len(frames)-1].base
@@ -52,7 +52,7 @@ func (r *replicasRun) scrubDamageAway() {
 	// Only a scrub waits for its turn before it reports damage. Compaction also reads old records,
 	// and reports their damage at once, so the check cannot be strict if the topic deletes acked
 	// messages.
-	strict := r.plan.Cluster.Prompt && !r.topics[0].DeleteAcked
+	strict := r.plan.Cluster.Prompt && !r.plan.Topics[0].DeleteAcked
 	// A new leader and the source of a fill read their last record, and report its damage at once
 	// too.
 	var allowed time.Duration
@@ -79,7 +79,7 @@ func (r *replicasRun) scrubDamageAway() {
 		release = func() {}
 	}
 	release()
-	r.check.Goal("a scrub had a replica repaired")
+	r.goal("a scrub had a replica repaired")
 	r.awaitComplete()
 }
 

@@ -22,15 +22,14 @@ import (
 const ordinaryTopic = "ordinary"
 
 func (r *replicasRun) drawTopics() {
-	r.topics = slices.Clone(r.plan.Topics)
-	parent := r.topics[0]
+	parent := r.plan.Topics[0]
 	add := func(name string, replicas int) {
 		spec := engine.TopicSpec{
 			Name: name, Partitions: pick(r.w, parent.Partitions, 1+r.w.Choose(3)),
 			Visibility: 2 * time.Second, DeleteAcked: parent.DeleteAcked,
 		}
 		spec.Replicas = replicas
-		r.topics = append(r.topics, spec)
+		r.added = append(r.added, spec)
 		if replicas == 1 {
 			r.judge.Single = append(r.judge.Single, name)
 		}
@@ -45,7 +44,7 @@ func (r *replicasRun) drawTopics() {
 	}
 	if r.uses(bitFlips) {
 		add(neighborTopic, metastore.ReplicationFactor)
-		r.topics[len(r.topics)-1].Partitions = metastore.Groups
+		r.added[len(r.added)-1].Partitions = metastore.Groups
 	}
 	if r.has(remoteChild) {
 		link(check.ReplicaChild{Parent: parent.Name, Name: remoteName, Remote: true})
@@ -69,40 +68,29 @@ func (r *replicasRun) drawTopics() {
 	}
 }
 
-// createTopics creates the ordinary topics first, which must not start any group (REP-01).
-func (r *replicasRun) createTopics() {
-	create := func(replicated bool) {
-		for _, spec := range slices.Backward(r.topics) {
-			if replicated == (spec.Replicas > 1) {
-				r.createTopic(spec)
-			}
-		}
+// checkNoGroups checks that the ordinary topics, which are created first, start no group (REP-01).
+func (r *replicasRun) checkNoGroups(before, after *metastore.State) {
+	if r.nodes[0].topicsMade || len(before.Groups()) > 0 {
+		return
 	}
-	create(false)
+	hasReplicas := slices.ContainsFunc(after.TopicNames(), func(name string) bool {
+		t, _ := after.Topic(name)
+		return t.Replicated()
+	})
 	for _, n := range r.nodes {
 		d := n.m.Disk()
 		_, _, err := d.Lookup(d.Root(), "data/"+group.DirName)
-		if err == nil || len(r.quorum.State().Groups()) > 0 {
+		if err == nil || len(after.Groups()) > 0 && !hasReplicas {
 			r.fail("REP-01", "%s has groups before there is a replicated topic", n)
 		}
 	}
-	create(true)
-}
-
-func (r *replicasRun) createTopic(spec engine.TopicSpec) {
-	r.insist("create a topic", func(b *clusternode.Node) error {
-		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
-			return err
-		}
-		return nil
-	})
 }
 
 // attach makes one attempt to link a child. It describes the failure, or returns "".
 func (r *replicasRun) attach(k *check.ReplicaChild) string {
 	k.Asked = min(k.Asked, r.e.Now())
 	n := r.anyNode()
-	_, err := r.try(n, "attach", func(b *clusternode.Node) error {
+	err := n.try("attach", func(b *clusternode.Node) error {
 		if k.Remote {
 			r.far.attach(n, pick(r.w, 1, 3))
 			return nil
@@ -122,7 +110,7 @@ func (r *replicasRun) attach(k *check.ReplicaChild) string {
 // acked messages must keep them for its slowest child. During the traffic, the children are seldom
 // far enough apart for a mistake in that to lose anything.
 func (r *replicasRun) driftApart() {
-	parent := r.topics[0]
+	parent := r.plan.Topics[0]
 	links := r.quorum.State().Children(parent.Name)
 	affordable := len(links) <= 2*fewChildren
 	if len(links) < 2 || !affordable || !parent.DeleteAcked || !r.tryBeginScript("children drift apart") {
@@ -138,7 +126,7 @@ func (r *replicasRun) driftApart() {
 // segments ahead, and the parent has time to delete acked messages. The children behind the paused
 // links must miss nothing (REP-07).
 func (r *replicasRun) leaveBehind(slow []metastore.Link) {
-	parent := r.topics[0]
+	parent := r.plan.Topics[0]
 	setPaused := func(paused bool) {
 		for _, link := range slow {
 			r.insist("pause or resume a link", func(b *clusternode.Node) error {
@@ -151,26 +139,19 @@ func (r *replicasRun) leaveBehind(slow []metastore.Link) {
 	for i := range 6 {
 		m := r.draft(parent.Name)
 		m.Partition, m.Payload = engine.Pin(0), append(m.Payload, incompressibleJob(i)...)
-		_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
+		_ = r.anyNode().produceOnce(m) // the history has the outcome
 	}
 	for end := r.e.Now().Add(25 * time.Second); r.e.Now() < end; r.e.Sleep(2 * time.Second) {
-		for r.consume(parent) {
+		for r.sweep() {
 		}
 	}
 	setPaused(false)
 }
 
-// grow adds a partition to a topic. It does nothing in runs that repeat IDs: the repeat could then
-// go to a different partition, which would not recognize it.
-func (r *replicasRun) grow() {
-	if r.uses(idempotence) {
-		return
+func (r *replicasRun) produceOrdinaryLoop() {
+	for r.uses(mixedTopics) && r.plan.Producers > 0 && r.rest(r.plan.Think/time.Duration(r.plan.Producers)) {
+		_ = r.produceOrdinary(r.anyNode()) // the history has the outcome
 	}
-	t, _ := r.quorum.State().Topic(pick(r.w, r.topics...).Name)
-	_, _ = r.try(r.anyNode(), "grow", func(b *clusternode.Node) error {
-		_, err := b.AlterTopic(t.Name, engine.TopicPatch{Partitions: new(int(t.Partitions) + 1)})
-		return err
-	})
 }
 
 func (r *replicasRun) produceOrdinary(n *node) error {
@@ -179,5 +160,5 @@ func (r *replicasRun) produceOrdinary(n *node) error {
 	if m.Incarnation == "" {
 		return engine.ErrTopicNotFound
 	}
-	return r.produceOne(n, m)
+	return n.produceOnce(m)
 }

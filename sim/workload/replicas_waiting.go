@@ -21,7 +21,7 @@ func (r *replicasRun) failOverWhileWaiting() {
 	}
 	// A message whose ack was lost will be redelivered, and would end the consumer's wait too
 	// early. Drain those first.
-	r.e.Sleep(r.topics[0].Visibility + time.Second)
+	r.e.Sleep(r.plan.Topics[0].Visibility + time.Second)
 	r.drain()
 	leader, _ := r.leader(r.firstGroup())
 	if leader == nil {
@@ -35,7 +35,7 @@ func (r *replicasRun) failOverWhileWaiting() {
 	leaseFirst := !r.uses(deadLetters)
 	if leaseFirst {
 		r.produceAvoiding(leader)
-		r.receiveAt(leader, &private.ConsumeRequest{Topic: r.topics[0].Name, Wait: time.Second}, 1)
+		leader.newConsumer(0).take(1, 0, time.Second)
 	}
 	at := r.other(leader)
 	served := r.startWaitingConsumer(at)
@@ -52,7 +52,7 @@ func (r *replicasRun) failOverWhileWaiting() {
 	const limit = 5 * time.Second
 	if !served.WaitUntil(r.e.Now().Add(limit)) {
 		r.fail("INV-22", "after a failover, a consumer at %s has waited %v for message %d",
-			at, limit, model.MessageID(r.judge.Next()-1))
+			at, limit, model.MessageID(r.messages.Len()-1))
 	}
 	r.clients.Wait()
 	release()
@@ -64,13 +64,13 @@ func (r *replicasRun) failOverWhileWaiting() {
 // startWaitingConsumer polls the first topic at n until it gets a message, and then sets served.
 func (r *replicasRun) startWaitingConsumer(n *node) (served *env.Event) {
 	served = r.e.NewEvent()
-	partition := engine.Pin(pick(r.w, engine.AnyPartition, engine.AnyPartition, 0))
+	c := n.newConsumer(0)
+	c.partition = pick(r.w, engine.AnyPartition, engine.AnyPartition, 0)
 	r.clients.Go("consumer", func() {
 		for !served.IsSet() {
-			req := &private.ConsumeRequest{Topic: r.topics[0].Name, Partition: partition, Wait: longPoll}
-			if got, ids := r.receiveAt(n, req, 1); len(got) > 0 {
+			if got := c.take(1, 0, longPoll); len(got) > 0 {
 				served.Set()
-				r.settle(got, ids)
+				c.settleBatch(got, private.OpAck)
 			}
 			r.e.Sleep(100 * time.Millisecond)
 		}
@@ -90,7 +90,7 @@ func (r *replicasRun) produceAvoiding(n *node) {
 
 // produceToFirst makes one attempt to produce a plain message to the first partition.
 func (r *replicasRun) produceToFirst(n *node) error {
-	m := r.draft(r.topics[0].Name)
+	m := r.draft(r.plan.Topics[0].Name)
 	m.Partition = engine.Pin(0)
-	return r.produceOne(n, m)
+	return n.produceOnce(m)
 }

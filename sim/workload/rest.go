@@ -53,19 +53,12 @@ func (r *run) chargeIdling() {
 // there were any. A produce whose client has disconnected may be stored that late, and a ledger
 // does not rest while it has open messages.
 func (r *run) drainLateMessages() bool {
-	switch f := r.cluster; {
-	case r.service != nil:
-		return false // only their clients know what is left
-	case r.plan.hasReplicas():
-		return false // the allowance for heartbeats also covers a busy ledger
-	case f != nil && f.pending() != "":
-		f.drainAll()
-		return true
-	case f == nil && r.undrained() != "":
-		r.drained = false
-		return r.drain()
+	// For a black box, only the clients know what is left.
+	if !r.followed() || r.pending() == "" {
+		return false
 	}
-	return false
+	r.drain()
+	return true
 }
 
 // measureIdling returns the usage of each rate budget per node and second, and whether all are

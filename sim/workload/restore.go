@@ -20,7 +20,7 @@ import (
 	"narad/sim/history"
 )
 
-// This file has the workload in which volumes and metadata go back in time. An operator takes
+// This file adds runs in which volumes and metadata go back in time. An operator takes
 // snapshots, and then does one of four things during the traffic:
 //
 //   - restore gives one node a snapshot of its volume;
@@ -31,9 +31,11 @@ import (
 // Only the messages that no remaining volume has may be lost. All others must be delivered, or be
 // reported as quarantined, and every partition must work again afterwards (AVL-16).
 
+func init() { registerInCluster(using(feature(RestoreClusterProfile)), withBackups) }
+
 // RestoreClusterProfile runs the nodes and strikes of ClusterProfile while an operator takes
 // snapshots and follows docs/operations/recovery.md. The nodes' checkers assume that no disk goes
-// back in time, so it has the clients and the judge of ReplicasProfile.
+// back in time, so it has the judge of ReplicasProfile.
 const RestoreClusterProfile Profile = "restore-cluster"
 
 // The features that only RestoreClusterProfile has.
@@ -60,9 +62,10 @@ func withRestores(w *sim.World, p *plan) {
 	spec.RetentionMs = 0
 	spec.DeleteAcked = p.note(deletingAcked, w.Chance(1, 5))
 	if p.note(tracking, w.Chance(1, 3)) {
-		spec.Tracked, p.Tracked.Entries = true, pick(w, 8, 64)
+		spec.Tracked = true
 		on(delays)
 		on(idempotence)
+		trackBlackBox(w, p)
 	}
 	p.Topics = []engine.TopicSpec{spec}
 	if spec.Tracked && on(deadLetters) {
@@ -107,21 +110,41 @@ type restoreRun struct {
 	strandedMs int64 // the clock reading that the last recovery gave to the groups
 }
 
-// driveRestores takes over from driveCluster once the nodes are registered.
-func (f *clusterRun) driveRestores() error {
+func withBackups(f *clusterRun) part {
 	r := &restoreRun{replicasRun: f.newReplicasRun(), widest: map[engine.Incarnation]int32{}}
 	f.restores = r
 	r.judge.DeadLetters = r.plan.Topics[0].DeadLetterTopic
 	if !r.uses(replicating) {
-		r.judge.Single = nil
-		for i := range r.topics {
-			r.topics[i].Replicas = 0
-			r.judge.Single = append(r.judge.Single, r.topics[i].Name)
+		for i := range r.added {
+			r.added[i].Replicas = 0
 		}
+		r.judge.Single = topicNames(r.topics())
 	}
-	f.parts = append(f.parts, part{Observer: check.Observer{Committed: r.committed}})
-	f.w.Go("script", r.script)
-	return f.w.Run(f.watch.limit(clusterTime))
+
+	p := r.judging()
+	p.Committed = r.committed
+	p.setUp = func() {
+		r.attachChildren()
+		r.since = r.quorum.State().Sequence()
+	}
+	p.traffic = func() {
+		r.clients.Go("operator", r.operate)
+		r.clients.Go("operator", r.backUp)
+		r.clients.Go("operator", r.goBack)
+		r.produceOrdinaryLoop()
+	}
+	p.lastFaults = func() {
+		r.recoverLate()
+		// This runs during the healing, because messages for a missing partition block a
+		// decommission.
+		r.clients.Go("operator", r.regrow)
+	}
+	p.heal = func() {
+		r.anyNode().resumeAll()
+		r.awaitComplete()
+	}
+	p.scripts = r.checkRecovered
+	return p
 }
 
 func (r *restoreRun) committed(before, after *metastore.State) {
@@ -149,31 +172,7 @@ func (r *restoreRun) wentBack() {
 	}
 }
 
-func (r *restoreRun) script() {
-	r.setUp()
-	for _, k := range r.judge.Children {
-		r.await("AVL-01", "could not attach "+k.Name, changeTimeout, func() string { return r.attach(k) })
-	}
-	r.since = r.quorum.State().Sequence()
-
-	r.w.Net().Configure(r.plan.Cluster.Net)
-	r.startClients()
-	r.clients.Go("nemesis", r.nemesis)
-	r.clients.Go("operator", r.operate)
-	r.clients.Go("operator", r.backUp)
-	r.clients.Go("operator", r.goBack)
-	r.sleep(r.plan.Traffic)
-	r.stopping = true
-	r.clients.Wait()
-
-	r.recoverLate()
-	// Do this alongside the healing, because messages for a missing partition block a decommission.
-	r.clients.Go("operator", r.regrow)
-	r.heal()
-	for _, spec := range r.topics {
-		r.createTopic(spec)
-	}
-	r.drain()
+func (r *restoreRun) checkRecovered() {
 	r.checkServed()
 	r.awaitCleanup()
 	// A quarantine must not depend on what a process remembers, so check again after a power loss.
@@ -182,21 +181,18 @@ func (r *restoreRun) script() {
 	}
 	r.awaitReady()
 	r.checkServed()
-	r.w.Stop()
 }
 
-// operate changes what a backup will not know: owners, partition counts and incarnations.
+// operate changes what a backup will not know: owners and incarnations.
 func (r *restoreRun) operate() {
 	for r.rest(r.plan.Traffic / 4) {
-		switch f := pick(r.w, "", "", purges, growth, mixedTopics); {
+		switch f := pick(r.w, "", "", purges, mixedTopics); {
 		case f == "":
 			r.moveAny()
 		case !r.uses(f):
-		case f == growth:
-			r.grow()
 		case f == purges:
 			r.advance()
-			r.purge()
+			_ = r.purgeFirst()
 		case !r.has(children):
 			// Not in runs with children: a deletion detaches them, which the judge does not model.
 			r.recreate()
@@ -210,13 +206,13 @@ func (r *restoreRun) operate() {
 func (r *restoreRun) advance() {
 	for i := range pick(r.w, 0, 60) {
 		if !r.stopping {
-			r.setPaused(i%2 == 0)
+			r.anyNode().setPaused(r.plan.Topics[0].Name, i%2 == 0)
 		}
 	}
 }
 
 func (r *restoreRun) moveAny() {
-	topic := pick(r.w, r.topics...).Name
+	topic := pick(r.w, r.topics()...).Name
 	if all := r.quorum.State().Placement(topic); all.Len() > 0 && !all.Of(0).Replicated() {
 		partition := int32(r.w.Choose(all.Len()))
 		r.beginMove(topic, partition, r.other(r.named(all.Of(partition).Owner)))
@@ -225,8 +221,8 @@ func (r *restoreRun) moveAny() {
 
 // recreate deletes the ordinary topic, or creates it if it is missing.
 func (r *restoreRun) recreate() {
-	spec := r.topics[len(r.plan.Topics)]
-	_, _ = r.try(r.anyNode(), "recreate", func(b *clusternode.Node) error { // the judge follows the metastore
+	spec := r.added[0]
+	_ = r.anyNode().try("recreate", func(b *clusternode.Node) error { // the judge follows the metastore
 		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
 			return err
 		}
@@ -251,7 +247,7 @@ func (r *restoreRun) goBack() {
 	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
 		// Create an incarnation that no backup knows.
 		if r.uses(purges) && r.w.Chance(1, 2) {
-			r.purge()
+			_ = r.purgeFirst()
 			r.during(r.w.Duration(0, 2*time.Second))
 		}
 		n := r.anyNode()
@@ -293,7 +289,7 @@ func (r *restoreRun) failDirectories(n *node) {
 func (r *restoreRun) rollBack(n *node) {
 	n.m.PowerLoss()
 	if r.rollBackReplica(n) {
-		r.check.Goal("a replica was rolled back")
+		r.goal("a replica was rolled back")
 		r.quorum.Stall(n.m, pick(r.w, 0, r.w.Duration(0, 5*time.Second)))
 		r.check.Fault(check.ReplicaLag, n.name)()
 	}
@@ -315,7 +311,7 @@ func (r *restoreRun) rewind() {
 		return
 	}
 	r.wentBack()
-	r.check.Goal("all replicas were rolled back")
+	r.goal("all replicas were rolled back")
 	for _, name := range r.quorum.State().TopicNames() {
 		for p, a := range r.quorum.State().Placement(name).All() {
 			was := before.Placement(name)
@@ -331,7 +327,7 @@ func (r *restoreRun) recoverLate() {
 	if !r.forgotMove {
 		return
 	}
-	r.run.heal()
+	r.clearFaults()
 	r.e.Sleep(20 * time.Second)
 	from := map[*node]*snapshot{}
 	for _, n := range r.present() {
@@ -363,7 +359,7 @@ func (r *restoreRun) restore(n *node) {
 		return
 	}
 	r.replace(map[*node]*snapshot{n: r.anySnapshot(n)})
-	r.check.Goal("a volume was restored")
+	r.goal("a volume was restored")
 	r.keepAway(n)
 }
 
@@ -418,7 +414,7 @@ func (r *restoreRun) recover() {
 
 // undoesReplicatedPurge reports whether state has a replicated topic that was purged since.
 func (r *restoreRun) undoesReplicatedPurge(state *metastore.State) bool {
-	for _, spec := range r.topics {
+	for _, spec := range r.topics() {
 		then, _ := state.Topic(spec.Name)
 		now, _ := r.quorum.State().Topic(spec.Name)
 		if then.Replicated() && then.ID != now.ID {
@@ -440,7 +436,7 @@ func (r *restoreRun) recoverAt(first *node, state *metastore.State, from map[*no
 	r.quorum.Recover(first.m, state.Recovered(nowMs).StrandGroups(r.strandedMs))
 	r.wentBack()
 	r.forgotMove = false
-	r.check.Goal("a cluster was recovered")
+	r.goal("a cluster was recovered")
 	for _, n := range r.present() {
 		if n != first {
 			r.keepAway(n)
@@ -456,7 +452,7 @@ func (r *restoreRun) recordReplicatedLoss(state *metastore.State, from map[*node
 		since = from[r.nodes[0]].at
 	}
 	lost := claims{}
-	for _, spec := range r.topics {
+	for _, spec := range r.topics() {
 		from := since
 		if t, _ := state.Topic(spec.Name); t.Partitions < r.widest[t.ID] {
 			from = 0
@@ -506,10 +502,10 @@ func (r *restoreRun) replace(from map[*node]*snapshot) {
 // regrow gives each topic as many partitions as it had before a recovery. The messages of the
 // partitions that the older metadata lacks are then delivered.
 func (r *restoreRun) regrow() {
-	for _, spec := range r.topics {
+	for _, spec := range r.topics() {
 		r.insist("grow a topic", func(b *clusternode.Node) (err error) {
 			if t, _ := r.quorum.State().Topic(spec.Name); t.Partitions < r.widest[t.ID] {
-				r.check.Goal("a recovered topic was grown again")
+				r.goal("a recovered topic was grown again")
 				_, err = b.AlterTopic(t.Name, engine.TopicPatch{Partitions: new(int(r.widest[t.ID]))})
 			}
 			return err
@@ -520,7 +516,7 @@ func (r *restoreRun) regrow() {
 // checkServed checks that the cluster has recovered without any further help: every partition takes
 // and delivers messages, no node has work left, and what the metadata lacks is in quarantine.
 func (r *restoreRun) checkServed() {
-	for _, spec := range r.topics {
+	for _, spec := range r.topics() {
 		if r.quorum.State().Parent(spec.Name) != "" {
 			continue
 		}
@@ -529,7 +525,7 @@ func (r *restoreRun) checkServed() {
 			r.await("AVL-16", "a produce is refused", time.Minute, func() string {
 				m := r.draft(spec.Name)
 				m.Partition = engine.Pin(p)
-				if err := r.produceOne(r.anyNode(), m); err != nil {
+				if err := r.anyNode().produceOnce(m); err != nil {
 					return err.Error()
 				}
 				return ""
@@ -539,7 +535,7 @@ func (r *restoreRun) checkServed() {
 	r.drain()
 	r.await("AVL-16", "the cluster has not recovered", drainLimit, func() (why string) {
 		at := r.anyNode()
-		if _, err := r.try(at, "status", func(*clusternode.Node) error {
+		if err := at.try("status", func(*clusternode.Node) error {
 			why = r.unhealthyMember(at)
 			return r.unserved(at)
 		}); err != nil {
@@ -555,13 +551,13 @@ func (r *restoreRun) checkServed() {
 			return why
 		})
 	if count > 0 {
-		r.check.Goal("messages were quarantined")
+		r.goal("messages were quarantined")
 	}
 }
 
 // unserved returns an error if a partition has no statistics. Call it from the node's process.
 func (r *restoreRun) unserved(at *node) error {
-	for _, spec := range r.topics {
+	for _, spec := range r.topics() {
 		stats, err := at.member.TopicStats(spec.Name, engine.AnyPartition)
 		if err != nil {
 			return err

@@ -33,9 +33,9 @@ func (r *restoreRun) snapshot(n *node) *snapshot {
 	// that WAL record, a node that starts from it must deliver the message.
 	dispatched := claims{}
 	for _, other := range r.nodes {
-		maps.Copy(dispatched, r.traces(other.m.Disk(), "data/topics", topicNames(r.topics)))
+		maps.Copy(dispatched, r.traces(other.m.Disk(), "data/topics", topicNames(r.topics())))
 	}
-	for c := range r.traces(s.disk, "data/ingress", topicNames(r.topics)) { // order-free: a set
+	for c := range r.traces(s.disk, "data/ingress", topicNames(r.topics())) { // order-free: a set
 		if r.judge.IsAccepted(c) && !dispatched[c] {
 			s.holds[c] = true
 		}
@@ -59,18 +59,18 @@ func (r *restoreRun) quarantined() claims {
 		// A quarantine does not block a decommission, so the operator keeps the disk of a node that
 		// has left.
 		if n.gone {
-			maps.Copy(found, r.traces(n.m.Disk(), "data", topicNames(r.topics)))
+			maps.Copy(found, r.traces(n.m.Disk(), "data", topicNames(r.topics())))
 			continue
 		}
 		var dirs []string
-		_, _ = r.try(n, "status", func(b *clusternode.Node) error { // the caller polls
+		_ = n.try("status", func(b *clusternode.Node) error { // the caller polls
 			for _, k := range b.Status().Work.Quarantined {
 				dirs = append(dirs, k.Dir)
 			}
 			return nil
 		})
 		for _, dir := range slices.Concat(dirs, []string{"ingress/parked"}) {
-			maps.Copy(found, r.traces(n.m.Disk(), "data/"+dir, topicNames(r.topics)))
+			maps.Copy(found, r.traces(n.m.Disk(), "data/"+dir, topicNames(r.topics())))
 		}
 	}
 	return found

@@ -3,7 +3,6 @@ package workload
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -21,9 +20,7 @@ import (
 	"narad/sim/shrink"
 )
 
-// This file is the entry point. Run draws a plan, drives the run through its phases, applies the
-// final checks and collects the result. script has the phases for single nodes; cluster.go has
-// those for a cluster.
+// This file is the entry point. Run draws a plan, has driver.go simulate it, and collects the result.
 
 // Profile names a workload: the kind of traffic and faults that a run emphasizes.
 type Profile string
@@ -159,14 +156,16 @@ type run struct {
 	promises  history.Tally
 	throttler *throttler
 	nodes     []*node
-	cluster   *clusterRun                    // nil in the workloads that only have single nodes
-	service   *serviceRun                    // nil without durable leases, order or a steady load
+	cluster   *clusterRun // nil in the workloads that only have single nodes
+	parts     []*part
+	added     []engine.TopicSpec             // topics that parts have added to those of the plan
 	checkers  []*check.Node                  // of all volumes that ever existed
 	verdict   struct{ Checked, Unknown int } // the histories that porcupine decided, and did not
 	spending  spending
 	stopping  bool // the traffic has ended, and clients must finish
 	draining  bool // the faults have ended
 	drained   bool // no message is left
+	staying   bool // clients switch nodes only when theirs is down
 	worn      bool // a file has been damaged at rest
 	// seenIndexes holds the earlier contents of saved indexes, for spoilIndexes.
 	seenIndexes [][]byte
@@ -180,8 +179,8 @@ type run struct {
 	// the part of the API that was called
 	usage      usage
 	sizes      sizes
-	idempotent []sentMessage // the latest ones, oldest first
-	nextID     int           // number of clients so far
+	idempotent []engine.Message // the latest ones, oldest first
+	nextID     int              // number of clients so far
 
 	outside
 	tearPlaces map[tearPlace]int // how often each was passed
@@ -207,16 +206,6 @@ type run struct {
 	lingered   bool // something other than the policy asked to hold tasks at a point
 }
 
-// drainLimit bounds the drain. It is the time within which a fault-free node must deliver
-// everything (H in docs/requirements.md), with room for slow simulated disks.
-const drainLimit = 3 * time.Minute
-
-// drainPerMessage extends the drain limit for each message.
-const drainPerMessage = 20 * time.Millisecond
-
-// maxMessages is an upper bound on the messages in any run.
-const maxMessages = 50_000
-
 // historyBudget limits the time that porcupine, the linearizability checker, may spend on one
 // stored message or one topic name. It is real time, so it must also cover the seconds for which a
 // busy machine may not schedule the check.
@@ -238,7 +227,7 @@ func Run(o Options) Result {
 	if o.play != nil {
 		res = r.result(o, r.play(o.play))
 	} else {
-		res = r.result(o, r.waiveLies(r.driveAndJudge()))
+		res = r.result(o, r.waiveLies(r.drive()))
 	}
 	res.Plan = drawn
 	res.Used = r.used(o.policy())
@@ -326,158 +315,6 @@ func newRun(o Options) *run {
 	return r
 }
 
-// driveAndJudge runs the simulation and, if no other check has failed, judges the clients' history.
-func (r *run) driveAndJudge() error {
-	if err := r.drive(); err != nil {
-		return err
-	}
-	return r.checkHistories()
-}
-
-// drive runs the simulation and then the final checks.
-func (r *run) drive() error {
-	r.clients = r.e.NewGroup()
-	for i := range r.plan.Machines {
-		r.addNode(fmt.Sprintf("n%d", i+1))
-	}
-	if r.plan.Cluster != nil {
-		return r.driveCluster()
-	}
-	r.w.Go("script", r.script)
-	limit := r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) + scriptTime
-	if err := r.w.Run(r.watch.limit(limit)); err != nil || r.over {
-		return err
-	}
-	return r.finalChecks()
-}
-
-// finalChecks runs once single nodes are drained. It checks that the calls on each stored message
-// and each topic name were linearizable, and that no message was lost or duplicated without a
-// cause.
-func (r *run) finalChecks() error {
-	for _, n := range r.nodes {
-		unknown, err := n.topics.check(n.name)
-		if err != nil {
-			return err
-		}
-		r.verdict.Unknown += unknown
-	}
-	return r.messages.Copies()
-}
-
-// startTasks starts each node's supervisor, its clients, and the faults and checks of the plan.
-func (r *run) startTasks() {
-	r.clients.Go("nemesis", r.tearWrites)
-	for _, n := range r.nodes {
-		r.w.Go(n.name+" supervisor", n.supervise)
-		r.clients.Go(n.name+" nemesis", n.nemesis)
-		for range r.plan.Producers {
-			r.clients.Go(n.name+" producer", n.produceLoop)
-		}
-		for range r.plan.Consumers {
-			r.clients.Go(n.name+" consumer", n.consumeLoop)
-		}
-		r.clients.Go(n.name+" watch", n.watch)
-		r.clients.Go(n.name+" quiet watch", n.watchQuiet)
-		if r.plan.IdleAfter > 0 && r.plan.Retention > 0 {
-			r.clients.Go(n.name+" idle watch", n.watchIdle)
-		}
-		if r.plan.FaultGap > 0 {
-			r.clients.Go(n.name+" faults", n.faultWindows)
-		}
-		if r.plan.Interrupts && r.plan.Crashes > 0 {
-			r.clients.Go(n.name+" interrupter", n.interruptLoop)
-		}
-		if r.plan.LookupErrors {
-			r.clients.Go(n.name+" lookup errors", n.lookupErrors)
-		}
-		if r.plan.Churn > 0 {
-			r.clients.Go(n.name+" operator", n.operateLoop)
-		}
-		if r.plan.Pauses {
-			r.clients.Go(n.name+" pauser", n.pauseLoop)
-		}
-		r.throttler.start(n)
-		if r.plan.Inspects {
-			r.clients.Go(n.name+" inspector", n.inspectLoop)
-		}
-		if r.plan.Misuses {
-			r.clients.Go(n.name+" careless client", n.misuseLoop)
-		}
-		if r.plan.Switches {
-			r.clients.Go(n.name+" switcher", n.switchLoop)
-		}
-		if r.plan.Policy.Linger == idlePoint {
-			r.clients.Go(n.name+" returner", n.returnLoop)
-		}
-		if r.plan.Retention > 0 {
-			r.clients.Go(n.name+" burst", n.burstLoop)
-			r.clients.Go(n.name+" ages", n.watchAges)
-			r.clients.Go(n.name+" tuner", n.tuneLoop)
-			r.clients.Go(n.name+" reader", n.readLoop)
-		}
-		if r.plan.Wide > 0 {
-			r.clients.Go(n.name+" wide", n.wideLoop)
-			r.clients.Go(n.name+" tears", n.tearLoop)
-		}
-		if r.plan.Gaps {
-			r.clients.Go(n.name+" gaps", n.gapLoop)
-		}
-		if r.plan.WallJumps {
-			r.clients.Go(n.name+" wall clock", n.clockLoop)
-		}
-		if r.plan.Lies > 0 {
-			r.clients.Go(n.name+" lies", n.lieLoop)
-		}
-		if r.plan.Stuck > 0 {
-			r.clients.Go(n.name+" stuck partitions", n.stuckLoop)
-		}
-		if r.plan.Rot > 0 {
-			r.clients.Go(n.name+" rot", n.rotLoop)
-		}
-		if r.plan.Parked > 0 {
-			r.clients.Go(n.name+" parked", n.parkLoop)
-		}
-		n.startTracked()
-	}
-}
-
-// script takes the run through its phases: traffic and faults, the drain, and the final checks.
-func (r *run) script() {
-	r.startTasks()
-	r.e.Sleep(r.plan.Traffic)
-	r.stopping = true
-	r.clients.Wait()
-	r.nodes[0].crashIfSpared()
-
-	r.heal()
-	if r.plan.Churn > 0 {
-		r.settleTopics()
-	}
-	for _, n := range r.nodes {
-		n.resumeAll()
-		r.throttler.removeLimits(n)
-		n.switchAllOn()
-	}
-	if !r.drain() || !r.awaitReclaimed() {
-		return
-	}
-
-	r.residue()
-	r.checkRetainedState()
-	r.restartQuietly()
-	for _, n := range r.nodes {
-		n.pinSpace()
-		n.playScript()
-		n.queueAppends()
-	}
-	r.awaitForgotten() // the script has deleted its topic
-	if r.plan.Wears && r.mayPlay() {
-		r.damageCopies()
-	}
-	r.w.Stop()
-}
-
 func (r *run) result(o Options, err error) Result {
 	res := Result{
 		Seed:          o.Seed,
@@ -496,18 +333,15 @@ func (r *run) result(o Options, err error) Result {
 		Promises:      r.promises,
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
-	if r.cluster != nil && r.cluster.replicas != nil {
-		res.Tried, res.Accepted, res.Acked = r.cluster.replicas.judge.Counts()
-	}
-	if r.service != nil {
-		res.Tried, res.Accepted, res.Acked = r.service.sent, r.service.accepted, r.service.acked
-	}
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
 	res.Histories = r.verdict.Checked
 	res.UnknownHistories = r.verdict.Unknown
 	res.Checks = r.messages.Checks()
 	for _, counts := range r.counted {
 		res.Checks.Add(counts())
+	}
+	for _, h := range r.recorders {
+		res.Checks.Add(h.pauses.Checks())
 	}
 	r.usage.addTo(res.Goals)
 	maps.Copy(res.Goals, r.sizes.reached)

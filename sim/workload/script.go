@@ -18,6 +18,22 @@ import (
 // response, where the traffic must allow whatever some fault could explain. The nodes' checkers
 // keep running meanwhile.
 
+func init() {
+	register(isSingle, func(r *run) part {
+		return part{finale: func() {
+			for _, n := range r.nodes {
+				n.pinSpace()
+				n.playScript()
+				n.queueAppends()
+			}
+			r.awaitForgotten() // the script has deleted its topic
+			if r.plan.Wears && r.mayPlay() {
+				r.damageCopies()
+			}
+		}}
+	})
+}
+
 // finalScript is a few steps with a known outcome, played on its own topic after the drain. It
 // sets up situations that random faults rarely produce: only one partition's disk fails, files are
 // edited by hand, or a node is slow for minutes.

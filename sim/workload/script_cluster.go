@@ -16,6 +16,15 @@ import (
 // through a node that is not the partition's owner. cluster_tokens.go and cluster_members.go have
 // the others.
 
+func init() {
+	registerInCluster((*run).followed, func(f *clusterRun) part {
+		return part{scripts: func() {
+			f.playScript()
+			f.nodes[0].pinSpace()
+		}}
+	})
+}
+
 // clusterScript sets up a situation that random faults rarely produce. It starts in a drained,
 // healthy cluster and ends its own faults. Another drain follows.
 type clusterScript struct {
@@ -38,25 +47,17 @@ var clusterScripts = []clusterScript{
 	{"source away", (*clusterRun).sourceAway}, // listed twice because it has two outcomes
 }
 
-// playScript plays a script in most runs and reports whether it did. Its clients do not switch
-// nodes.
-func (f *clusterRun) playScript() bool {
-	if !f.w.Chance(5, 6) || !f.mayPlay() {
-		return false
+// playScript plays a script in most runs. A run with stretched sizes is already slow, and has none.
+func (f *clusterRun) playScript() {
+	if f.isStretched() || !f.w.Chance(5, 6) || !f.mayPlay() {
+		return
 	}
 	s := pick(f.w, clusterScripts...)
 	f.w.Notef(sim.StepLine, "script: %s", s.name)
-	f.check.Goal("cluster script: " + s.name)
-
-	f.stopping = false
-	f.staying = true
-	s.play(f)
-	f.stopping = true
-	f.staying = false
-
-	f.clients.Wait()
+	f.goal("cluster script: " + s.name)
+	f.withTraffic(func() { s.play(f) })
 	f.heal()
-	return true
+	f.drain()
 }
 
 // ownerOf returns the owner of a partition of the first topic.
@@ -65,16 +66,18 @@ func (f *clusterRun) ownerOf(partition int32) *node {
 	return f.named(placement.Of(partition).Owner)
 }
 
-// send produces messages to a partition of the first topic, in one call.
+// send produces messages to a partition of the first topic in one call, and returns their numbers.
+// An ordered topic lets nobody choose the partition.
 func (f *clusterRun) send(at *node, partition int32, count int) []int {
-	ids := make([]int, count)
-	messages := make([]engine.Message, count)
+	spec := f.plan.Topics[0]
+	ids, batch := make([]int, count), make([]engine.Message, count)
 	for i := range count {
-		ids[i], messages[i] = at.newMessage(f.plan.Topics[0])
-		messages[i].Key = []byte("scene")
-		messages[i].Partition = engine.Pin(partition)
+		m := &batch[i]
+		if ids[i], *m = at.newMessage(spec); !spec.Ordered {
+			m.Key, m.Partition, m.ID = []byte("scene"), engine.Pin(partition), ""
+		}
 	}
-	at.produce(ids, messages)
+	at.produce(batch...)
 	return ids
 }
 

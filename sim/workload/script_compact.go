@@ -115,7 +115,7 @@ func (f *clusterRun) pinSpace(s *stage) {
 		f.e.Sleep(time.Second)
 	}
 	f.heal()
-	f.drainAll()
+	f.drain()
 }
 
 func (s *stage) sendJobs() (ids []int) {
@@ -191,12 +191,7 @@ func (r *replicasRun) pinSpace() {
 	}
 	spec := r.pinnedTopic()
 	spec.Replicas = 3
-	r.insist("create a topic", func(b *clusternode.Node) error {
-		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
-			return err
-		}
-		return nil
-	})
+	r.ensureTopic(spec)
 	r.awaitVoters()
 	r.e.Sleep(time.Second) // a failover may undo acks that are more recent (REP-04)
 	s := r.quorum.State()
@@ -210,7 +205,7 @@ func (r *replicasRun) pinSpace() {
 	for i := range jobs {
 		jobs[i] = engine.Message{Topic: spec.Name, Payload: incompressibleJob(i)}
 	}
-	_, err := r.try(r.runningNode(), "produce", func(b *clusternode.Node) error {
+	err := r.runningNode().try("produce", func(b *clusternode.Node) error {
 		return send(r.directQueueOf(b), jobs)
 	})
 	if err != nil {
@@ -228,7 +223,7 @@ func (r *replicasRun) pinSpace() {
 	release()
 	r.awaitComplete()
 	r.awaitCompacted(spec.Name)
-	r.check.Goal("RCL-06 space bounded")
+	r.goal("RCL-06 space bounded")
 
 	for _, n := range r.present() {
 		n.m.PowerLoss()
@@ -282,7 +277,7 @@ func (r *replicasRun) receiveJobs(jobs []engine.Message, count int, ack func(*en
 		return err
 	}
 	r.await("RCL-06", "an open job is lost", drainLimit, func() string {
-		if _, err := r.try(r.runningNode(), "consume", consume); len(seen) < count {
+		if err := r.runningNode().try("consume", consume); len(seen) < count {
 			return fmt.Sprintf("%d of %d were delivered: %v", len(seen), count, err)
 		}
 		return ""

@@ -13,6 +13,11 @@ import (
 
 // This file has the script for delays as long as the product allows, which no drain could wait for.
 
+func init() {
+	registerInCluster(func(r *run) bool { return r.plan.service() != "" && r.uses(longDelays) },
+		func(f *clusterRun) part { return part{finale: f.outlastDelays} })
+}
+
 // delayTime is how much simulated time outlastDelays may take.
 func (r *run) delayTime() time.Duration {
 	if r.uses(longDelays) {
@@ -24,93 +29,89 @@ func (r *run) delayTime() time.Duration {
 // outlastDelays holds messages back for up to a year: by their own delay, by a nack and by a
 // child's link. Each must be delivered when it is due, and no sooner (RTY-05, RTY-06, FAN-08). The
 // nodes are down for most of that time, which therefore takes no CPU to simulate.
-func (s *serviceRun) outlastDelays() {
-	if !s.uses(longDelays) || !s.tryBeginScript("long delays") {
+func (f *clusterRun) outlastDelays() {
+	if !f.tryBeginScript("long delays") {
 		return
 	}
 	const parent, child = "later", "later-kid"
-	delay := time.Duration(s.size(anyDelay, 600)) * time.Second
+	delay := time.Duration(f.size(anyDelay, 600)) * time.Second
 	for _, name := range []string{parent, child} {
 		spec := engine.TopicSpec{Name: name, Partitions: 1, Tracked: true, Visibility: time.Hour}
-		spec.Replicas, spec.DeleteAcked = s.plan.Topics[0].Replicas, s.plan.Topics[0].DeleteAcked
-		s.insist("create a topic", func(n *clusternode.Node) error { return errOf(n.CreateTopic(spec)) })
+		spec.Replicas, spec.DeleteAcked = f.plan.Topics[0].Replicas, f.plan.Topics[0].DeleteAcked
+		f.ensureTopic(spec)
 	}
-	s.e.Sleep(5 * time.Second) // until the partitions are served
-	s.insist("attach a child", func(n *clusternode.Node) error {
-		from, _ := n.State().Topic(parent)
-		to, _ := n.State().Topic(child)
-		return n.Fanout.Attach(from, to, delay.Milliseconds())
-	})
-	s.insist("produce", func(n *clusternode.Node) error {
-		return s.directQueueOf(n).ProduceBatch(parent, []engine.Message{
+	f.e.Sleep(5 * time.Second) // until the partitions are served
+	f.ensureLink(parent, child, delay)
+	f.insist("produce", func(n *clusternode.Node) error {
+		return f.directQueueOf(n).ProduceBatch(parent, []engine.Message{
 			{ID: "nacked", Payload: []byte("1")}, {ID: "delayed", Payload: []byte("2"), Delay: delay},
 		})
 	})
-	began := s.e.Now()
+	began := f.e.Now()
 	expect := func(rule, topic string, want ...string) []*engine.Delivery {
-		got := s.collect(topic, len(want))
+		got := f.collect(topic, len(want))
 		var ids []string
 		for _, d := range got {
 			ids = append(ids, d.ID)
 		}
 		if slices.Sort(ids); !slices.Equal(ids, want) {
-			s.fail(rule, "%v into a delay of %v, %s has delivered %q instead of %q",
-				s.e.Now().Sub(began), delay, topic, ids, want)
+			f.fail(rule, "%v into a delay of %v, %s has delivered %q instead of %q",
+				f.e.Now().Sub(began), delay, topic, ids, want)
 		}
 		return got
 	}
 	first := expect("RTY-05", parent, "nacked")[0]
-	s.insist("nack", func(n *clusternode.Node) error {
+	f.insist("nack", func(n *clusternode.Node) error {
 		nack := private.Action{Op: private.OpNackAfter, For: delay}
-		return s.directQueueOf(n).Apply(parent, first.Handle, nack)
+		return f.directQueueOf(n).Apply(parent, first.Handle, nack)
 	})
 
 	margin := delay/200 + 2*time.Minute // for the drift of the clocks, and for these steps
-	s.stopUntil(began.Add(delay - margin))
+	f.stopUntil(began.Add(delay - margin))
 	expect("RTY-05", parent)
 	expect("FAN-08", child)
 	// A Raft entry that is applied after a restart may be timed by the slowest clock.
-	if s.replicated() {
-		margin += s.clockSpread()
+	if f.plan.hasReplicas() {
+		margin += f.clockSpread()
 	}
-	s.stopUntil(began.Add(delay + margin))
+	f.stopUntil(began.Add(delay + margin))
 	expect("RTY-05", parent, "delayed", "nacked")
 	// A replica that applies a record again after the outage mistakes the elapsed time for a
 	// difference between clocks. So the end of the link's delay is checked only with one copy.
-	if !s.replicated() {
+	if !f.plan.hasReplicas() {
 		expect("FAN-08", child, "nacked") // the other needs its own delay and the link's
 	}
 }
 
 // clockSpread returns the difference between the fastest wall clock and the slowest.
-func (s *serviceRun) clockSpread() time.Duration {
+func (f *clusterRun) clockSpread() time.Duration {
 	var readings []env.Wall
-	for _, n := range s.nodes {
+	for _, n := range f.nodes {
 		readings = append(readings, n.m.Wall())
 	}
 	return time.Duration(slices.Max(readings) - slices.Min(readings))
 }
 
 // collect leases what a topic delivers, and gives it time for the expected number of messages.
-func (s *serviceRun) collect(topic string, expected int) (all []*engine.Delivery) {
-	for end := s.e.Now().Add(time.Minute); ; {
-		s.insist("consume", func(n *clusternode.Node) error {
+func (f *clusterRun) collect(topic string, expected int) (all []*engine.Delivery) {
+	for end := f.e.Now().Add(time.Minute); ; {
+		f.insist("consume", func(n *clusternode.Node) error {
 			req := &private.ConsumeRequest{Topic: topic, Wait: 3 * time.Second}
-			got, err := s.directQueueOf(n).ConsumeBatch(req, 10, nil)
+			got, err := f.directQueueOf(n).ConsumeBatch(req, 10, nil)
 			all = append(all, got...)
 			if errors.Is(err, engine.ErrEmpty) {
 				return nil
 			}
 			return err
 		})
-		if len(all) >= expected || s.e.Now() > end {
+		if len(all) >= expected || f.e.Now() > end {
 			return all
 		}
 	}
 }
 
 // stopUntil stops all nodes gracefully, and starts them at the given time.
-func (s *serviceRun) stopUntil(at env.Instant) {
-	s.stopFor(at.Sub(s.e.Now()), s.present()...)
-	s.awaitGroups()
+func (f *clusterRun) stopUntil(at env.Instant) {
+	f.stopFor(at.Sub(f.e.Now()), f.present()...)
+	f.awaitGroups()
 }

@@ -23,9 +23,9 @@ func (r *replicasRun) fillDisksUnderLoad() {
 	for range 3 {
 		r.clients.Go("producer", func() {
 			for producing {
-				m := r.draft(r.topics[0].Name)
-				m.Partition = engine.Pin(int32(r.w.Choose(r.topics[0].Partitions)))
-				_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
+				m := r.draft(r.plan.Topics[0].Name)
+				m.Partition = engine.Pin(int32(r.w.Choose(r.plan.Topics[0].Partitions)))
+				_ = r.anyNode().produceOnce(m) // the history has the outcome
 				r.e.Sleep(r.w.Duration(10*time.Millisecond, 100*time.Millisecond))
 			}
 		})
@@ -49,9 +49,9 @@ func (r *replicasRun) fillDisksUnderLoad() {
 	}
 
 	r.await("REP-08", "workers have stopped because disks are full", drainLimit, func() string {
-		for r.consume(r.topics[0]) {
+		for r.sweep() {
 		}
-		return r.history.missing(r.topics[0].Name)
+		return r.history.missing(r.plan.Topics[0].Name)
 	})
 	callAll(ends)
 	r.awaitReady()

@@ -32,15 +32,15 @@ func (r *replicasRun) handOver() {
 	}
 	n := r.anyNode()
 	for range 5 {
-		r.produce(r.anyNode())
+		r.produceSome()
 	}
-	for r.consume(r.topics[0]) {
+	for r.sweep() {
 	}
 	if !n.stopGracefully() || n.lingers() {
 		r.fail("INV-10", "%s did not stop gracefully within a minute", n)
 	}
 	for end := r.e.Now().Add(6 * time.Second); r.e.Now() < end; r.e.Sleep(400 * time.Millisecond) {
-		_ = r.produceOne(r.anyNode(), r.draft(r.topics[0].Name)) // the judge has the outcome
+		_ = r.anyNode().produceOnce(r.draft(r.plan.Topics[0].Name)) // the history has the outcome
 	}
 	r.drain()
 	r.awaitReady()
@@ -55,7 +55,7 @@ func (r *replicasRun) losePower() {
 		return
 	}
 	for range 5 {
-		r.produce(r.anyNode())
+		r.produceSome()
 	}
 	r.drain()
 	r.e.Sleep(300 * time.Millisecond) // until the acks are committed, but seldom saved
@@ -102,7 +102,7 @@ func (r *replicasRun) awaitLeader(number int, limit time.Duration) {
 
 // firstGroup returns the group of the first partition.
 func (r *replicasRun) firstGroup() int {
-	return r.quorum.State().Placement(r.topics[0].Name).Of(0).Group
+	return r.quorum.State().Placement(r.plan.Topics[0].Name).Of(0).Group
 }
 
 // loseLeader destroys a leader's volume just after some produces and leases. Another node must take
@@ -116,9 +116,9 @@ func (r *replicasRun) loseLeader() {
 		return
 	}
 	for i := range 5 {
-		r.produce(r.anyNode())
+		r.produceSome()
 		if i == 2 {
-			r.receive(r.topics[0])
+			r.runningNode().newConsumer(0).take(5, 0, time.Second)
 		}
 	}
 	number := r.firstGroup()
@@ -131,7 +131,7 @@ func (r *replicasRun) loseLeader() {
 		}
 		r.awaitLeader(number, limit)
 		if len(r.judge.Single) == 0 { // otherwise some partitions wait for the node
-			r.drain()
+			r.drainUntil(r.missing)
 		}
 		release()
 	}
@@ -161,7 +161,7 @@ func (r *replicasRun) failLeaderDisk() {
 			}
 			accepted = true
 		}
-		r.consume(r.topics[0])
+		r.sweep()
 		return r.missing()
 	})
 	n.m.ClearFaults()
@@ -178,7 +178,7 @@ func (r *replicasRun) corruptLeader() {
 	}
 	r.judge.NoLostResponses = false
 	for range 3 {
-		_ = r.produceToFirst(r.anyNode()) // the judge has the outcome
+		_ = r.produceToFirst(r.anyNode()) // the history has the outcome
 		r.e.Sleep(200 * time.Millisecond)
 	}
 	r.e.Sleep(pick(r.w, 0, 5*time.Second)) // until the group's log no longer has them
@@ -213,10 +213,10 @@ func (r *replicasRun) revertFiles(n *node) {
 	if !r.tryBeginScript("a node gets older files") {
 		return
 	}
-	topic := "data/topics/" + r.topics[0].Name
+	topic := "data/topics/" + r.plan.Topics[0].Name
 	dir, earlier := pick(r.w, topic, topic+"/p00000"), n.m.Disk().Durable()
 	for range 5 {
-		r.produce(r.anyNode())
+		r.produceSome()
 	}
 	r.e.Sleep(pick(r.w, time.Second, 6*time.Second)) // the group's log may no longer have them
 	r.awaitVoters()
@@ -228,7 +228,7 @@ func (r *replicasRun) revertFiles(n *node) {
 	r.copyAll(earlier, dir, d, dir)
 	d.SyncAll()
 	r.w.Notef(sim.FaultLine, "nemesis: on %s, %s is put back from an earlier copy", n.name, dir)
-	r.check.Goal("a replica's files were older than its log")
+	r.goal("a replica's files were older than its log")
 	release()
 
 	r.e.Sleep(10 * time.Second) // until it leads again
@@ -243,7 +243,7 @@ func (r *replicasRun) damageOneFile(n *node) {
 	}
 	r.judge.NoFailover = r.plan.Cluster.Prompt // these acks must not be undone (REP-04)
 	for i := range 8 {
-		r.produce(r.anyNode())
+		r.produceSome()
 		if i == 3 {
 			r.drain()
 		}
@@ -259,7 +259,7 @@ func (r *replicasRun) damageOneFile(n *node) {
 
 	d := n.m.Disk()
 	f := r.pickVictim(slices.Concat(
-		filesUnder(d, "data/topics/"+r.topics[0].Name+"/p00000"), filesUnder(d, "data/"+group.DirName)))
+		filesUnder(d, "data/topics/"+r.plan.Topics[0].Name+"/p00000"), filesUnder(d, "data/"+group.DirName)))
 	how := "was removed"
 	way, hasBytes := r.w.Choose(10), !f.dir && len(contents(d, f)) > 0
 	spoils := way >= 8 && hasBytes
@@ -282,7 +282,7 @@ func (r *replicasRun) damageOneFile(n *node) {
 	}
 	d.SyncAll()
 	r.w.Notef(sim.FaultLine, "nemesis: on %s, %s %s", n.name, f.path, how)
-	r.check.Goal("a replica's file was damaged")
+	r.goal("a replica's file was damaged")
 	release()
 
 	if spoils {
@@ -306,12 +306,12 @@ func (r *replicasRun) outlastDelay() {
 	}
 	// A message whose ack was lost will be redelivered, and could keep the ledger from examining
 	// the delayed one. Drain those first.
-	r.e.Sleep(r.topics[0].Visibility)
+	r.e.Sleep(r.plan.Topics[0].Visibility)
 	r.drain()
 
-	m := r.draft(r.topics[0].Name)
+	m := r.draft(r.plan.Topics[0].Name)
 	m.Partition, m.Delay = engine.Pin(0), 3*third
-	_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
+	_ = r.anyNode().produceOnce(m) // the history has the outcome
 	due := r.e.Now().Add(m.Delay)
 
 	r.e.Sleep(third)
@@ -329,7 +329,7 @@ func (r *replicasRun) outlastDelay() {
 	release := n.keepDown()
 	n.m.PowerLoss()
 	r.await("REP-06", "a delay has not ended", max(due.Sub(r.e.Now()), 0)+slack, func() string {
-		r.consume(r.topics[0])
+		r.sweep()
 		return r.missing()
 	})
 	release()
@@ -347,7 +347,7 @@ func (r *replicasRun) loseMajority() {
 	n := r.anyNode()
 	end := r.isolate(n)
 	r.clients.Go("producer", func() {
-		if r.produceOne(n, r.draft(r.topics[0].Name)) == nil {
+		if n.produceOnce(r.draft(r.plan.Topics[0].Name)) == nil {
 			r.fail("REP-02", "%s accepted a replicated message without a majority", n)
 		}
 	})
@@ -375,7 +375,7 @@ func (r *replicasRun) loseTwoVolumes() {
 	}
 	r.judge.NoLostResponses = false
 	for range 5 {
-		r.produce(r.anyNode())
+		r.produceSome()
 	}
 	if r.uses(bitFlips) {
 		r.produceTo(r.neighborPartition())
@@ -416,7 +416,7 @@ func (r *replicasRun) loseLastLog() {
 	g := r.quorum.State().Group(r.firstGroup())
 	// The preferred leader is the node that will found the group again.
 	last := r.named(pick(r.w, g.Preferred, pick(r.w, g.Seats...).Member))
-	partition := "data/topics/" + r.topics[0].Name + "/p00000"
+	partition := "data/topics/" + r.plan.Topics[0].Name + "/p00000"
 	hasRecords := func(prefix string) bool {
 		d := last.m.Disk()
 		return slices.ContainsFunc(filesUnder(d, path.Dir(partition)), func(f diskFile) bool {
@@ -443,7 +443,7 @@ func (r *replicasRun) loseLastLog() {
 func (r *replicasRun) recoverGroups() {
 	var recovered []int
 	r.await("REP-02", "a group was not founded again", drainLimit, func() string {
-		_, err := r.try(r.anyNode(), "recover", func(b *clusternode.Node) error {
+		err := r.anyNode().try("recover", func(b *clusternode.Node) error {
 			result, err := b.RecoverGroups()
 			for _, number := range result.Stranded {
 				if slices.Contains(recovered, number) {
@@ -458,7 +458,7 @@ func (r *replicasRun) recoverGroups() {
 		}
 		return ""
 	})
-	r.check.Goal("a group was founded again")
+	r.goal("a group was founded again")
 }
 
 // expire occasionally lets all records pass their retention, so that a later fill has no records to
@@ -467,7 +467,7 @@ func (r *replicasRun) expire() {
 	if r.has(retention) && r.w.Chance(1, 12) && r.tryBeginScript("all records expire") {
 		r.expired = true
 		r.e.Sleep(70 * time.Minute)
-		r.check.Goal("replicated records expired")
+		r.goal("replicated records expired")
 	}
 }
 
@@ -478,11 +478,11 @@ func (r *replicasRun) replay() {
 		key := engine.Key{Topic: was.Topic, Partition: was.Partition}
 		mayBeGone := r.expired || r.uses(deletingAcked) || r.mayBeGivenUp(key, was.Offset)
 		r.await("REP-05", "a record cannot be read", drainLimit, func() string {
-			_, err := r.try(r.anyNode(), "replay", func(b *clusternode.Node) error {
+			err := r.anyNode().try("replay", func(b *clusternode.Node) error {
 				d, err := b.Replay(was.Topic, was.Partition, was.Offset)
 				if err == nil {
 					r.logDelivered("replay", d)
-					r.report(r.judge.Replayed(was, d))
+					r.verify(r.judge.Replayed(was, d))
 				}
 				return err
 			})

@@ -203,15 +203,6 @@ func (w *Watch) produces(r *run, ids []int) {
 	w.messages[r.w.Current().ID()] = ids
 }
 
-// producesFrom is produces for count consecutive messages.
-func (w *Watch) producesFrom(r *run, first, count int) {
-	ids := make([]int, count)
-	for i := range ids {
-		ids[i] = first + i
-	}
-	w.produces(r, ids)
-}
-
 func (w *Watch) renumber(r *run) (restore func()) {
 	if w == nil || w.Renumber == nil {
 		return func() {}

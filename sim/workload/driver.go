@@ -1,0 +1,197 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/env"
+	"narad/sim/check"
+)
+
+// This file takes a run through its phases, whether it has one node or many. The driver knows no
+// feature. Each feature is a part (see part.go), which the driver calls in every phase.
+
+const (
+	// drainLimit bounds the drain. It is the time within which a fault-free node must deliver
+	// everything (H in docs/requirements.md), with room for slow simulated disks.
+	drainLimit = 3 * time.Minute
+	// drainPerMessage extends the drain limit for each message.
+	drainPerMessage = 20 * time.Millisecond
+	// maxMessages is an upper bound on the messages in any run.
+	maxMessages = 50_000
+	// clusterTime limits the simulated time of a cluster's scripts.
+	clusterTime = 4 * time.Hour
+)
+
+// drive simulates the run, and then judges it.
+func (r *run) drive() error {
+	r.clients = r.e.NewGroup()
+	for i := range r.plan.Machines {
+		r.addNode(fmt.Sprintf("n%d", i+1))
+	}
+	if r.plan.Cluster != nil {
+		r.formCluster()
+	}
+	for _, build := range builders {
+		r.addPart(build(r))
+	}
+
+	r.w.Go("driver", r.phases)
+	limit := r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) +
+		max(scriptTime, clusterTime) + r.delayTime()
+	if err := r.w.Run(r.watch.limit(limit)); err != nil {
+		return err
+	}
+	if !r.over {
+		if err := r.finalChecks(); err != nil {
+			return err
+		}
+	}
+	return r.checkHistories()
+}
+
+// phases is the task that drives a run. The fields of [part] describe the phases.
+func (r *run) phases() {
+	for _, n := range r.nodes {
+		r.switchOn(n)
+	}
+	if f := r.cluster; f != nil { // a single node's clients create its topics, amid the faults
+		f.setUp()
+	}
+	r.inTurn(func(p *part) func() { return p.setUp })
+
+	r.startAll("actor", func(p *part) func() { return p.traffic })
+	r.sleep(r.plan.Traffic)
+	r.endTraffic()
+	r.inTurn(func(p *part) func() { return p.lastFaults })
+
+	r.heal()
+	r.inTurn(func(p *part) func() { return p.heal })
+	r.drain()
+	r.awaitReclaimed()
+
+	r.inTurn(func(p *part) func() { return p.scripts })
+	r.inTurn(func(p *part) func() { return p.audit })
+	r.inTurn(func(p *part) func() { return p.finale })
+	r.w.Stop()
+}
+
+// inTurn calls each part's function for a phase, one after another.
+func (r *run) inTurn(phase func(*part) func()) {
+	for _, p := range r.parts {
+		if do := phase(p); do != nil {
+			do()
+		}
+	}
+}
+
+// startAll starts each part's function for a phase as a task, for which r.clients waits.
+func (r *run) startAll(name string, phase func(*part) func()) {
+	for _, p := range r.parts {
+		if do := phase(p); do != nil {
+			r.clients.Go(name, do)
+		}
+	}
+}
+
+// endTraffic tells the clients and the faults to finish, and waits for them.
+func (r *run) endTraffic() {
+	r.stopping = true
+	r.clients.Wait()
+}
+
+// withTraffic runs a script whose clients behave as they do during the traffic, but stay at their
+// nodes.
+func (r *run) withTraffic(script func()) {
+	r.stopping, r.staying = false, true
+	script()
+	r.staying = false
+	r.endTraffic()
+}
+
+// finalChecks runs once the simulation has ended.
+func (r *run) finalChecks() error {
+	for _, h := range r.recorders {
+		unknown, err := h.lifecycles.check(h.nodes[0].site())
+		if r.verdict.Unknown += unknown; err != nil {
+			return err
+		}
+	}
+	for _, p := range r.parts {
+		if p.verdict == nil {
+			continue
+		}
+		if err := p.verdict(); err != nil {
+			return err
+		}
+	}
+	if r.cluster != nil {
+		return nil
+	}
+	return r.messages.Copies()
+}
+
+// await polls until pending returns "". On timeout it fails the run with pending's last
+// description, and never returns.
+func (r *run) await(invariant, what string, limit time.Duration, pending func() string) {
+	start := r.e.Now()
+	for why := pending(); why != ""; why = pending() {
+		r.checkRates()
+		waited := r.e.Now().Sub(start)
+		if waited > limit {
+			r.fail(invariant, "%s after %v; %s", what, limit, why)
+			r.w.Stop() // even if the check is muted
+			r.e.NewWaiter().ParkUntil(env.Forever)
+		}
+		r.e.Sleep(20*time.Millisecond + waited/16)
+	}
+}
+
+// rest sleeps for a random time up to d, or until the traffic ends, and reports whether the traffic
+// goes on.
+func (r *run) rest(d time.Duration) bool {
+	d = max(d, r.plan.Grid, time.Microsecond) // or every wait would be 0, and the caller would spin
+	for end := r.e.Now().Add(r.randomWait(d)); r.e.Now() < end && !r.stopping; {
+		r.e.Sleep(min(end.Sub(r.e.Now()), r.plan.Traffic/20+time.Millisecond))
+	}
+	return !r.stopping
+}
+
+// switchOn boots a node and reboots it whenever its process exits.
+func (r *run) switchOn(n *node) { r.w.Go(n.name+" supervisor", n.supervise) }
+
+// present returns the nodes that have not left permanently.
+func (r *run) present() []*node {
+	return slices.DeleteFunc(slices.Clone(r.nodes), func(n *node) bool { return n.gone })
+}
+
+func (r *run) anyNode() *node { return pick(r.w, r.present()...) }
+
+// sites returns a node for each set of topics: every single node, or any member of the cluster.
+func (r *run) sites() []*node {
+	if r.cluster != nil {
+		return []*node{r.anyNode()}
+	}
+	return r.nodes
+}
+
+// topics returns the plan's topics, and then those that parts have added.
+func (r *run) topics() []engine.TopicSpec { return slices.Concat(r.plan.Topics, r.added) }
+
+// followed reports whether the nodes' checkers follow their partitions; see node.blackBox.
+func (r *run) followed() bool { return !r.nodes[0].blackBox }
+
+// goal records that the run has reached a situation.
+func (r *run) goal(name string) { r.nodes[0].check.Goal(name) }
+
+// firstOf returns the first description that a present node's checker gives, or "".
+func (r *run) firstOf(describe func(*check.Node) string) string {
+	for _, n := range r.present() {
+		if text := describe(n.check); text != "" {
+			return text
+		}
+	}
+	return ""
+}

@@ -1,0 +1,150 @@
+package workload
+
+import (
+	"narad/engine"
+	"narad/engine/private"
+	"narad/sim/check"
+)
+
+// This file is how a feature joins the runs. Its file registers a function that builds its part,
+// and needs no change anywhere else. docs/guides/extend.md has an example.
+
+// part is one feature's contribution to a run. Any field may be nil. The phases come in the order
+// of the fields, and within a phase the parts come in the order of their files' names.
+type part struct {
+	// setUp runs before the traffic. A cluster is healthy then, and has its topics.
+	setUp func()
+	// traffic runs alongside the clients and the faults, until soon after run.stopping is set.
+	traffic func()
+	// lastFaults runs once the traffic has ended, before the faults do.
+	lastFaults func()
+	// heal runs once the faults have ended. It undoes whatever would hold up the drain.
+	heal func()
+	// drain runs alongside each drain, until soon after run.drained is set.
+	drain func()
+	// pending describes the work that a drain still has to wait for, or returns "".
+	pending func() string
+	// scripts sets up situations that chance would rarely produce. It must leave the nodes healthy
+	// and the topics drained.
+	scripts func()
+	// audit checks the drained nodes.
+	audit func()
+	// finale is like scripts, but may leave messages or damage behind.
+	finale func()
+	// verdict runs after the simulation has ended.
+	verdict func() error
+
+	// report runs in a member's process during the audit. It describes something that the member
+	// reports wrongly, or returns "".
+	report func(at *node) string
+
+	// The hooks below steer and observe the clients. None may block.
+
+	// draft may change a message that a client is about to produce for the first time.
+	draft func(id int, m *engine.Message)
+	// producing runs in a node's process before each attempt to produce. So does responded, unless
+	// the process dies first.
+	producing func(at *node, ids []int, batch []engine.Message) (responded func(error))
+	// consumed runs in a node's process as it responds to a consume with messages.
+	consumed func(*consumeCall)
+	// settling runs before a client sends a call on a lease. responded gets the result as the
+	// client sees it.
+	settling func(h held, op private.AckOp) (responded func(error))
+
+	// Observer follows a cluster. Only Committed is called if its nodes are black boxes.
+	check.Observer
+}
+
+// builders has the function that builds each part. They run before any node starts, and may make
+// random choices and change the plan.
+var builders []func(*run) part
+
+// register adds a part to the runs for which when returns true. Call it from an init function.
+func register(when func(*run) bool, build func(*run) part) {
+	builders = append(builders, func(r *run) part {
+		if !when(r) {
+			return part{}
+		}
+		return build(r)
+	})
+}
+
+// registerInCluster is like register, for a part that only a [clusterRun] can have.
+func registerInCluster(when func(*run) bool, build func(*clusterRun) part) {
+	register(
+		func(r *run) bool { return r.cluster != nil && when(r) },
+		func(r *run) part { return build(r.cluster) })
+}
+
+// registerLoop adds a task to the traffic of the runs for which when returns true. Each single node
+// gets one, and so does a whole cluster.
+func registerLoop(name string, when func(*run) bool, loop func(*node)) {
+	register(when, func(r *run) part {
+		return part{traffic: func() { r.startLoop(name, loop) }}
+	})
+}
+
+// registerLocalLoop is like registerLoop, for a task that only single nodes have.
+func registerLocalLoop(name string, when func(*plan) bool, loop func(*node)) {
+	registerLoop(name, func(r *run) bool { return isSingle(r) && when(&r.plan) }, loop)
+}
+
+func (r *run) startLoop(name string, loop func(*node)) {
+	for _, n := range r.sites() {
+		r.clients.Go(n.name+" "+name, func() { loop(n) })
+	}
+}
+
+// These are conditions for register.
+
+func always(*run) bool     { return true }
+func everyPlan(*plan) bool { return true }
+func isSingle(r *run) bool { return r.cluster == nil }
+
+func using(f feature) func(*run) bool { return func(r *run) bool { return r.uses(f) } }
+
+func (r *run) addPart(p part) {
+	r.parts = append(r.parts, &p)
+	if r.cluster != nil {
+		r.cluster.check.Observe(p.Observer)
+	}
+}
+
+func (r *run) tellProducing(at *node, ids []int, batch []engine.Message) (responded func(error)) {
+	var all []func(error)
+	for _, p := range r.parts {
+		if p.producing != nil {
+			all = append(all, p.producing(at, ids, batch))
+		}
+	}
+	return tellAll(all)
+}
+
+func (r *run) tellConsumed(q *consumeCall) {
+	for _, p := range r.parts {
+		if p.consumed != nil {
+			p.consumed(q)
+		}
+	}
+}
+
+func (r *run) tellSettling(h held, op private.AckOp) (responded func(error)) {
+	var all []func(error)
+	for _, p := range r.parts {
+		if p.settling != nil {
+			all = append(all, p.settling(h, op))
+		}
+	}
+	return tellAll(all)
+}
+
+// tellAll returns a function that passes a result to those of all that are not nil.
+func tellAll(all []func(error)) func(error) {
+	return func(err error) {
+		for _, responded := range all {
+			if responded != nil {
+				responded(err)
+			}
+		}
+	}
+}
