@@ -107,8 +107,12 @@ func byName(a, b engine.Attribute) int { return cmp.Compare(a.Name, b.Name) }
 
 // Consume is [cluster.Node.Consume].
 func (q *Queue) Consume(r *private.ConsumeRequest) (*engine.Delivery, error) {
-	if !q.local(r.Topic).DurableLeases && q.direct() {
-		return q.Node.Consume(r)
+	if q.direct() {
+		d, err := q.Node.Consume(r)
+		if err != nil {
+			return nil, err
+		}
+		return only(withoutExtras([]*engine.Delivery{d}, nil))
 	}
 	return only(withoutExtras(q.receiveNative(r, 0)))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"narad/cluster/remote"
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/env"
 	"narad/internal/metastore"
@@ -32,7 +33,6 @@ func init() {
 type remoteCluster struct {
 	*clusterRun
 	parent   string
-	batchMax int // 100 for an older release, which also lacks compression
 	failures int // percentage of requests that fail from the attach until the traffic ends
 	// proxied imitates a proxy in front of the remote cluster. Some failures then look like
 	// successes, and a rejection may name the wrong message.
@@ -97,7 +97,6 @@ func withRemoteChild(f *clusterRun) part {
 	c := &remoteCluster{
 		clusterRun: f,
 		parent:     f.plan.Topics[0].Name,
-		batchMax:   pick(f.w, 100, 100, 1000),
 		failures:   pick(f.w, 0, 5, 30),
 		latency:    remoteLatency,
 		password:   remotePassword,
@@ -114,7 +113,7 @@ func withRemoteChild(f *clusterRun) part {
 		c.latency = pick(f.w, remoteLatency, 600*time.Millisecond, 1500*time.Millisecond)
 	}
 	f.far = c
-	f.w.Logf("remote cluster: batches of %d, %d%% of requests fail", c.batchMax, c.failures)
+	f.w.Logf("remote cluster: %d%% of requests fail", c.failures)
 	stored := func(k *check.Copy) {
 		if k.Key.Topic == c.parent && !k.Redriven {
 			c.owed = append(c.owed, k)
@@ -168,6 +167,7 @@ func (c *remoteCluster) settings(n *node, e *env.Env) remote.Settings {
 			case remote.Reread:
 				c.batchFailed(n.check)
 			case remote.Failed:
+				c.w.Logf("%T %+v", v, v)
 				// A failed check of the target stops the batches in progress.
 				if v.Check && c.trouble != "" {
 					c.troubledAt[n.check] = c.w.Now()
@@ -243,15 +243,13 @@ func (c *remoteCluster) serve(conn remoteConn, q remote.Request, responseLost bo
 		return c.describeTopic(conn)
 	case c.trouble == remote.NoBatchProduce:
 		return respond(pick(c.w, 404, 405), "")
-	case q.Zstd && c.batchMax == 100:
-		return reject(415, "unsupported encoding")
 	case q.Zstd:
 		q.Body, _ = decoder.DecodeAll(q.Body, nil)
 	}
 	var batch struct {
 		Messages []remoteMessage
 	}
-	if err := json.Unmarshal(q.Body, &batch); err != nil || len(batch.Messages) > c.batchMax {
+	if err := json.Unmarshal(q.Body, &batch); err != nil || len(batch.Messages) > engine.MaxProduceBatch {
 		c.fail("INV-33", "the remote cluster got an invalid batch of %d messages: %v",
 			len(batch.Messages), err)
 	}
@@ -295,7 +293,7 @@ func (c *remoteCluster) describeTopic(conn remoteConn) remote.Response {
 		if !slices.Contains(*conn.checked, c.topicID) {
 			*conn.checked = append(*conn.checked, c.topicID)
 		}
-		if c.trouble == remote.TargetHasRemotes || c.batchMax > 100 {
+		if c.trouble == remote.TargetHasRemotes || c.w.Chance(1, 3) {
 			more = `,"children":["next"]`
 		}
 	}

@@ -113,13 +113,11 @@ func (n *node) gapLoop() {
 
 // backlog produces one message to each partition of a topic.
 func (n *node) backlog(spec engine.TopicSpec) {
-	var ids []int
 	var messages []engine.Message
 	for i := range spec.Partitions {
-		id, m := n.newMessage(spec)
+		_, m := n.newMessage(spec)
 		m.Key = nil
 		m.Partition = engine.Pin(int32(i))
-		ids = append(ids, id)
 		messages = append(messages, m)
 	}
 	n.produce(messages...)

@@ -95,10 +95,9 @@ func (n *node) ackSome(c *consumer) {
 }
 
 func (n *node) produceWide(spec engine.TopicSpec) {
-	ids := make([]int, engine.MaxProduceBatch)
 	messages := make([]engine.Message, engine.MaxProduceBatch)
-	for i := range ids {
-		ids[i], messages[i] = n.newMessage(spec)
+	for i := range messages {
+		_, messages[i] = n.newMessage(spec)
 		messages[i].Key = nil
 		messages[i].Partition = engine.Pin(0)
 	}
