@@ -267,6 +267,15 @@ func (n *Node) Groups() (all []GroupStatus) {
 	return all
 }
 
+// CommitIndex returns the last entry of a group, counting from 1, that this node knows to be
+// committed. It is 0 if the node has no running replica of that group.
+func (n *Node) CommitIndex(group int) uint64 {
+	if n.SingleNode() || !n.groups.running.Load() {
+		return 0
+	}
+	return n.groups.raft.Status(group - 1).Commit
+}
+
 func (g *groups) status(wanted *metastore.Group) GroupStatus {
 	if !g.running.Load() {
 		_, seated := wanted.SeatOf(g.node.ID())

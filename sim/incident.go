@@ -25,6 +25,7 @@ const (
 	SessionBroken                     // data in flight may be lost
 	LinkCut                           // in one direction, until LinkReopened
 	LinkReopened
+	MetadataStalled // the machine applies no changes of the metadata; a later one replaces it
 )
 
 // Delays up to these are those of a healthy machine and network, and so no incidents.
@@ -37,6 +38,11 @@ func (w *World) report(i Incident) {
 	if w.options.OnIncident != nil {
 		w.options.OnIncident(i)
 	}
+}
+
+// ReportMetadataStall reports a MetadataStalled, which only the model of the metadata knows of.
+func (m *Machine) ReportMetadataStall(d time.Duration) {
+	m.w.report(Incident{Kind: MetadataStalled, Machine: m.name, For: d})
 }
 
 // reportDelay reports that a task of m has to wait for d, if that is unusually long.

@@ -131,7 +131,7 @@ func (w *World) Stop() { w.stopped = true }
 
 // Fail ends the run with err after the current step. The first error wins.
 func (w *World) Fail(err error) {
-	if w.draining || w.options.Tolerate != nil && w.options.Tolerate(err) {
+	if w.draining || w.Tolerates(err) {
 		return
 	}
 	if w.err == nil {
@@ -295,4 +295,9 @@ func RunParallel(n int, fn func(i int)) {
 		})
 	}
 	wait.Wait()
+}
+
+// Tolerates reports whether [Options.Tolerate] lets a run go on despite err.
+func (w *World) Tolerates(err error) bool {
+	return w.options.Tolerate != nil && w.options.Tolerate(err)
 }

@@ -81,6 +81,8 @@ type lease struct {
 	granted time.Duration
 	// It was certainly live from its delivery's End until liveUntil. checkCopy sets that.
 	liveUntil time.Duration
+	// excuse is the waiver under which it may exceed the limits, or nil. checkLimits sets that.
+	excuse *Waiver
 }
 
 // checker is the state of one [Check].
@@ -92,6 +94,7 @@ type checker struct {
 	messages []*message
 	copies   []*storedCopy
 	batched  map[*Call]int // see indexOf
+	severe   []*Fault      // see faultsBesideStalls
 	latest   time.Duration // the Start of the last call or fault
 	verdict  Verdict
 }
@@ -109,11 +112,13 @@ func Check(h *History) *Verdict {
 	for _, k := range c.copies {
 		c.checkCopy(k)
 		c.checkFailures(k)
+		c.checkPlace(k)
 	}
 	c.checkRemovals()
 	c.checkOrder()
 	c.checkLimits()
 	c.checkSizeLimits()
+	c.checkProgress()
 
 	slices.SortStableFunc(c.verdict.Violations, func(a, b *Violation) int { return cmp.Compare(a.At, b.At) })
 	c.verdict.Tally = c.tally
@@ -141,8 +146,7 @@ func (h *History) Missing(now time.Duration, topics ...string) (missing []Call) 
 func newChecker(h *History) *checker {
 	c := &checker{History: h, latest: beginning}
 	c.topics, c.inOrder = topicsOf(h)
-	waivers := waiversOf(h, c.inOrder)
-	c.judge = newJudge(waivers, h.Faults)
+	c.judge = newJudge(waiversOf(h, c.inOrder), h.Faults)
 	for i := range h.Faults {
 		c.latest = max(c.latest, h.Faults[i].Start)
 	}
@@ -160,14 +164,21 @@ func newChecker(h *History) *checker {
 	for i := range h.Calls {
 		call := &h.Calls[i]
 		c.latest = max(c.latest, call.Start)
+		t := c.topics[call.Topic]
+		if t != nil && call.Visibility > 0 {
+			t.asked.shortest = min(cmp.Or(t.asked.shortest, Never), call.Visibility)
+			t.asked.longest = max(t.asked.longest, call.Visibility)
+		}
 		switch {
-		case c.topics[call.Topic] == nil:
+		case t == nil:
 		case call.Op == Produce:
 			m := messageOf(call)
 			m.produces = append(m.produces, call)
 			m.sent, m.delay = min(m.sent, call.Start), min(m.delay, call.Delay)
 		case call.Op == Deliver:
 			deliveries = append(deliveries, call)
+		case call.Op == Consume:
+			t.consumes = append(t.consumes, call)
 		case call.Outcome == Refused:
 		case call.Handle != "":
 			settles = append(settles, call)
@@ -200,44 +211,20 @@ func newChecker(h *History) *checker {
 			}
 		}
 	}
-	for i := range waivers {
-		if w := &waivers[i]; w.AfterOldestOpen {
-			w.oldestOpen = c.oldestOpen(w)
-		}
-	}
 	return c
 }
 
-// oldestOpen returns, for each partition, the first offset that may have been open at w.OpenAt. All
-// before it had been acked by then, and no fault before w's may have undone those acks.
-func (c *checker) oldestOpen(w *Waiver) map[Partition]int64 {
-	type place struct {
-		Partition
-		offset int64
-	}
-	// An offset can have several copies, if a purge or a loss has let it be used again.
-	finished := map[place]bool{}
-	for _, k := range c.copies {
-		stays := false
-		for _, l := range k.leases {
-			for _, call := range l.calls {
-				if call.hasSettled() && call.End < w.OpenAt {
-					stays = stays || c.rule(l.claim(AckStays, call)).void >= w.From
-				}
+// faultsBesideStalls leaves out the stalls and cuts, of which a simulated run has thousands.
+func (c *checker) faultsBesideStalls() []*Fault {
+	if c.severe == nil {
+		c.severe = []*Fault{}
+		for i := range c.Faults {
+			if f := &c.Faults[i]; f.Kind != Stall && f.Kind != Cut {
+				c.severe = append(c.severe, f)
 			}
 		}
-		at := place{Partition{k.topic.name, k.first().Partition}, k.first().Offset}
-		othersFinished, hasOthers := finished[at]
-		finished[at] = stays && (othersFinished || !hasOthers)
 	}
-
-	oldest := map[Partition]int64{}
-	for at := range finished { // order-free: each partition is counted up from offset 0
-		for finished[place{at.Partition, oldest[at.Partition]}] {
-			oldest[at.Partition]++
-		}
-	}
-	return oldest
+	return c.severe
 }
 
 // countUndrained counts a message that no drain has looked for, unless it is no longer owed. A
@@ -268,7 +255,8 @@ func (c *checker) addLease(m *message, d *Call) *lease {
 	})
 	if i < 0 {
 		i, m.copies = len(m.copies), append(m.copies, &storedCopy{topic: t, message: m, settled: Never})
-		c.copies = append(c.copies, m.copies[i])
+		at := place{d.Partition, d.Offset}
+		c.copies, t.stored[at] = append(c.copies, m.copies[i]), append(t.stored[at], m.copies[i])
 	}
 	if len(m.produces) == 0 { // checkDeliveries reports that
 		m.sent, m.delay = min(m.sent, d.Start), 0

@@ -161,13 +161,14 @@ func (c *checker) checkCopy(k *storedCopy) {
 	for i, st := range steps {
 		ops[i] = porcupine.Operation{Input: st, Call: int64(st.claim.from), Return: int64(st.latestEffect())}
 	}
-	if c.isIllegal(copyModel, ops) {
+	if c.isIllegal(LeaseHolds, copyModel, ops) {
 		c.explainCopy(steps).drawWith(copyModel, ops)
 	}
 }
 
 // isIllegal has porcupine search for a legal order of ops, and counts its result.
-func (c *checker) isIllegal(model porcupine.Model, ops []porcupine.Operation) bool {
+func (c *checker) isIllegal(p Promise, model porcupine.Model, ops []porcupine.Operation) bool {
+	c.tally[p].Searched++
 	result := porcupine.CheckOperationsTimeout(model, withoutTies(ops), searchTime)
 	if result == porcupine.Illegal {
 		result = porcupine.CheckOperationsTimeout(model, ops, searchTime)
@@ -335,8 +336,20 @@ func (c *checker) newStep(l *lease, call *Call, p Promise, lasts time.Duration) 
 	case p == AckStays:
 		end = Never
 	}
-	c.count(st.claim, r, end)
+	c.count(st.claim, r, end, r.waiver != nil && st.isBrokenBefore(end))
 	return st
+}
+
+// isBrokenBefore reports whether the copy was delivered again between st and the end of its claim,
+// or a lease that st has granted or extended was gone by then.
+func (st *step) isBrokenBefore(end time.Duration) bool {
+	l := st.lease
+	isRedelivery := func(other *lease) bool {
+		return other != l && st.End <= other.delivery.End && other.delivery.End < end
+	}
+	isGone := func(call *Call) bool { return call.Outcome == Gone && st.End <= call.Start && call.End < end }
+	return slices.ContainsFunc(l.copy.leases, isRedelivery) ||
+		st.claim.promise == LeaseHolds && slices.ContainsFunc(l.calls, isGone)
 }
 
 // checkEnded rules on a call whose lease may be over: because ended has ended it, or because it had
@@ -362,10 +375,10 @@ func (c *checker) checkEnded(st *step, ended *Call, expired time.Duration) {
 	switch {
 	case ended != nil && ended.End < st.Start:
 		claim.to = ended.End
-		c.count(claim, r, st.End+1)
+		c.count(claim, r, st.End+1, st.Outcome == OK)
 	case isLate:
 		claim.clause, claim.overdue = Expiry, st.Start-expired
-		if !c.isWaived(claim, st.End) && st.Outcome == OK {
+		if c.violates(claim, st.End, st.Outcome == OK) {
 			c.report(claim, "INV-06", st.End, "got a successful %s at least %v after its lease had expired",
 				st.Op, claim.overdue)
 		}

@@ -2,6 +2,8 @@ package history
 
 import (
 	"cmp"
+	"fmt"
+	"iter"
 	"slices"
 	"time"
 )
@@ -67,10 +69,10 @@ func (c *checker) checkLimits() {
 			d, claim := l.delivery, l.claim(WithinLimits, l.delivery)
 			r := c.rule(claim)
 			if slices.ContainsFunc(periods[k.topic], l.isWithin) {
-				c.count(claim, r, max(d.End+1, l.liveUntil))
+				c.count(claim, r, max(d.End+1, l.liveUntil), false)
 			}
 			if r.void <= d.End {
-				continue
+				l.excuse = r.waiver
 			}
 			if add(sharers{topic: k.topic}, l); d.Key != "" {
 				add(sharers{k.topic, d.Partition, d.Key}, l)
@@ -78,21 +80,63 @@ func (c *checker) checkLimits() {
 		}
 	}
 
+	happened := map[*lease]bool{}
 	for _, s := range order {
-		leases := groups[s]
+		all := groups[s]
+		judged := slices.DeleteFunc(slices.Clone(all), (*lease).isExcused)
 		for _, p := range periods[s.topic] {
-			concurrency, rate := p.Concurrency, p.Rate
-			if s.key != "" {
-				concurrency, rate = p.KeyConcurrency, p.KeyRate
+			for l, e := range s.excesses(judged, p) {
+				v := c.report(l.claim(WithinLimits, l.delivery), e.rule, e.at, "%s", e.text)
+				v.involving(e.leases[0].copy.message)
+				if e.rule == "LIM-01" {
+					v.Hint = c.hint(e.leases[0].claim(LeaseHolds, e.leases[0].delivery), e.at)
+				}
+				break
 			}
-			if concurrency > 0 {
-				c.checkConcurrency(s, leases, p, concurrency)
+			if len(judged) == len(all) {
+				continue
 			}
-			if rate > 0 {
-				c.checkRate(s, leases, p, time.Duration(float64(time.Second)/rate))
+			for _, e := range s.excesses(all, p) {
+				for _, l := range slices.Backward(e.leases) {
+					if l.isExcused() && l.isWithin(p) && !happened[l] {
+						happened[l] = true
+						addTo(&c.tally[WithinLimits].Happened, l.excuse.Row.Cause, 1)
+						break
+					}
+				}
 			}
 		}
 	}
+}
+
+func (l *lease) isExcused() bool { return l.excuse != nil }
+
+// excess is a set of leases that together exceed a limit.
+type excess struct {
+	rule, text string
+	at         time.Duration
+	leases     []*lease
+}
+
+// excesses yields each lease that has exceeded a limit of p. It reorders leases.
+func (s sharers) excesses(leases []*lease, p period) iter.Seq2[*lease, excess] {
+	concurrency, rate := p.Concurrency, p.Rate
+	if s.key != "" {
+		concurrency, rate = p.KeyConcurrency, p.KeyRate
+	}
+	return func(yield func(*lease, excess) bool) {
+		if (concurrency == 0 || s.checkConcurrency(leases, p, concurrency, yield)) && rate > 0 {
+			s.checkRate(leases, p, intervalOf(rate), yield)
+		}
+	}
+}
+
+// intervalOf returns the time between two leases at a rate, or 0 if there is no rate.
+func intervalOf(rate float64) time.Duration {
+	if rate == 0 {
+		return 0
+	}
+	return time.Duration(float64(time.Second) / rate)
 }
 
 // isWithin reports whether l was certainly granted in p. A delivery that ends just as an edit
@@ -108,8 +152,9 @@ func (s sharers) String() string {
 
 // checkConcurrency counts the leases that are certainly live when each delivery ends. Whichever of
 // them was granted last has met all the others. It need not be the one that was delivered last, but
-// it was granted after that one's consume began, and so under the same limit.
-func (c *checker) checkConcurrency(s sharers, leases []*lease, p period, limit int) {
+// it was granted after that one's consume began, and so under the same limit. It reports whether
+// yield wants more.
+func (s sharers) checkConcurrency(leases []*lease, p period, limit int, yield func(*lease, excess) bool) bool {
 	slices.SortStableFunc(leases, func(a, b *lease) int { return byEnd(a.delivery, b.delivery) })
 	var live []*lease
 	for _, l := range leases {
@@ -120,38 +165,39 @@ func (c *checker) checkConcurrency(s sharers, leases []*lease, p period, limit i
 		}
 		live = append(slices.DeleteFunc(live, func(other *lease) bool { return other.liveUntil <= at }), l)
 		if len(live) > limit && l.isWithin(p) {
-			v := c.report(l.claim(WithinLimits, l.delivery), "LIM-01", at,
-				"was leased beside %d others, although %v may have only %d leases", len(live)-1, s, limit)
-			v.involving(live[0].copy.message)
-			v.Hint = c.hint(live[0].claim(LeaseHolds, live[0].delivery), at)
-			return
+			text := fmt.Sprintf("was leased beside %d others, although %v may have only %d leases", len(live)-1, s, limit)
+			if !yield(l, excess{"LIM-01", text, at, live}) {
+				return false
+			}
 		}
 	}
+	return true
 }
 
 // checkRate checks that leases can have been granted at least interval apart, but for the burst. It
 // lets each be granted as early as its consume and the rate allow. If even so the last of a run of
 // leases would come after all of them had been delivered, the rate was exceeded.
-func (c *checker) checkRate(s sharers, leases []*lease, p period, interval time.Duration) {
+func (s sharers) checkRate(leases []*lease, p period, interval time.Duration, yield func(*lease, excess) bool) {
 	slices.SortStableFunc(leases, func(a, b *lease) int { return cmp.Compare(a.granted, b.granted) })
 	burst := cmp.Or(p.Burst, defaultBurst)
-	var first *lease // of the run
-	var count int
+	var run []*lease
 	var delivered time.Duration
 	for _, l := range leases {
 		if !l.isWithin(p) {
 			continue
 		}
-		if first == nil || first.granted+time.Duration(count)*interval <= l.granted {
-			first, count, delivered = l, 0, beginning
+		if len(run) == 0 || run[0].granted+time.Duration(len(run))*interval <= l.granted {
+			run, delivered = run[:0], beginning
 		}
-		count, delivered = count+1, max(delivered, l.delivery.End)
-		took := delivered - first.granted
-		if time.Duration(count-1)*interval > took+burst+drift(took+burst) {
-			c.report(l.claim(WithinLimits, l.delivery), "LIM-02", delivered,
-				"was one of %d leases in %v, although %v may have one every %v with a burst of %v",
-				count, took, s, interval, burst).involving(first.copy.message)
-			return
+		run, delivered = append(run, l), max(delivered, l.delivery.End)
+		took := delivered - run[0].granted
+		if time.Duration(len(run)-1)*interval > took+burst+drift(took+burst) {
+			text := fmt.Sprintf("was one of %d leases in %v, although %v may have one every %v with a burst of %v",
+				len(run), took, s, interval, burst)
+			if !yield(l, excess{"LIM-02", text, delivered, run}) {
+				return
+			}
+			run = run[:len(run)-1]
 		}
 	}
 }

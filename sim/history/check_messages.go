@@ -21,11 +21,12 @@ func (c *checker) checkDeliveries(m *message) {
 
 func (c *checker) checkUnchanged(l *lease) {
 	d, k := l.delivery, l.copy
+	// What counts is the kind that the topic had when it stored the copy, which may be long before.
 	claim := l.claim(Unchanged, d)
 	claim.from, claim.to = k.message.sent, k.message.sent
-	waived := c.isWaived(claim, d.End)
+	claim.terms = k.topic.termsDuring(min(k.message.sent, d.End), k.first().End)
 
-	rule, problem := "INV-01", "was delivered, although nobody had produced it"
+	problem, isBare := "was delivered, although nobody had produced it", false
 	for _, p := range k.message.produces {
 		switch {
 		case p.Start > d.End || !slices.Contains(c.topics[p.Topic].reach, k.topic):
@@ -33,13 +34,19 @@ func (c *checker) checkUnchanged(l *lease) {
 			problem = "was delivered, although its produce was refused"
 		case p.Content != d.Content || p.Key != d.Key:
 			problem = "was delivered with another payload or key than it was produced with"
-		case !waived && (p.Headers != d.Headers || p.ID != "" && p.ID != d.ID):
-			rule, problem = "RTY-04", "was delivered with another ID or other headers than it was produced with"
+		case p.Headers != d.Headers || p.ID != "" && p.ID != d.ID:
+			isBare = true
 		default:
+			c.violates(claim, d.End, false)
 			return
 		}
 	}
-	c.report(claim, rule, d.End, "%s", problem)
+	switch violated := c.violates(claim, d.End, isBare); {
+	case !isBare:
+		c.report(claim, "INV-01", d.End, "%s", problem)
+	case violated:
+		c.report(claim, "RTY-04", d.End, "was delivered with another ID or other headers than it was produced with")
+	}
 }
 
 // checkDelay checks the first delivery of a copy in the topic that its message was produced to, or
@@ -61,7 +68,7 @@ func (c *checker) checkDelay(k *storedCopy) {
 		}
 		claim := k.leases[0].claim(DelayHolds, p)
 		claim.from, claim.to, claim.lasts = p.Start, p.latestEffect(), delay
-		claim.partition = anyPartition
+		claim.partition, claim.terms = anyPartition, k.topic.termsDuring(min(p.Start, k.first().End), k.first().End)
 		if earliest == nil || claim.deadline() < earliest.deadline() {
 			earliest = claim
 		}
@@ -76,7 +83,7 @@ func (c *checker) checkDelay(k *storedCopy) {
 			r = ruling{action.Start, &Waiver{Row: rowOperator}}
 		}
 	}
-	c.count(earliest, r, due)
+	c.count(earliest, r, due, k.first().End < due)
 	if at := k.first().End; at < min(due, r.void) {
 		c.report(earliest, "RTY-05", at, "was delivered after %v of its delay of %v",
 			at-earliest.from, earliest.lasts)
@@ -88,6 +95,7 @@ func (c *checker) checkStoredOnce(m *message) {
 	for i, k := range m.copies {
 		if !slices.ContainsFunc(m.copies[:i], func(other *storedCopy) bool { return other.topic == k.topic }) {
 			c.checkCopiesIn(k.topic, m)
+			c.checkChildCopies(k)
 		}
 	}
 }
@@ -135,7 +143,7 @@ func (c *checker) checkCopiesIn(t *topic, m *message) {
 	if copies > allowed && inLastPartition <= allowed && id == "" { // an ID is never rerouted
 		claim.clause, claim.to = OtherPartition, seen
 	}
-	if !c.isWaived(claim, seen) && copies > allowed {
+	if c.violates(claim, seen, copies > allowed) {
 		c.report(claim, rule, seen, "was delivered from %d stored copies, although its produces allow %d",
 			copies, allowed)
 	}
@@ -146,7 +154,7 @@ func (c *checker) checkCopiesIn(t *topic, m *message) {
 func (c *checker) recognizesRepeats(t *topic, from, to time.Duration) bool {
 	var ahead, behind time.Duration
 	offsets := map[string]time.Duration{} // by node
-	for _, f := range c.Faults {
+	for _, f := range c.faultsBesideStalls() {
 		if f.Kind == Clock && f.Start <= to {
 			offsets[f.Node] = min(offsets[f.Node]+cmp.Or(f.By, Never), Never)
 			ahead, behind = max(ahead, offsets[f.Node]), min(behind, offsets[f.Node])
@@ -267,7 +275,7 @@ func (c *checker) stampSkew() (skew time.Duration) {
 // mayRestoreBy reports whether a fault has begun by the given time after which older data may
 // return, or a salvage may produce a message again.
 func (c *checker) mayRestoreBy(at time.Duration) bool {
-	return slices.ContainsFunc(c.Faults, func(f Fault) bool {
+	return slices.ContainsFunc(c.faultsBesideStalls(), func(f *Fault) bool {
 		return f.Start <= at && slices.Contains([]FaultKind{Promotion, Corrupt, LoseDisk, Disaster}, f.Kind)
 	})
 }
@@ -293,7 +301,7 @@ func (c *checker) checkOwed(t *topic, m *message, p *Call, kin kin, lost func(*c
 	unread := func(t *topic) bool { return t.drained < p.End }
 	if unread(t) {
 		if r.waiver != nil && r.waiver.Row == rowPurge { // nobody can drain a deleted topic
-			c.count(claim, r, settled)
+			c.count(claim, r, settled, settled == Never)
 		}
 		c.countUndrained(r, settled)
 		return
@@ -302,7 +310,7 @@ func (c *checker) checkOwed(t *topic, m *message, p *Call, kin kin, lost func(*c
 		c.countUndrained(r, settled)
 		return // it may be waiting in a dead-letter topic that nobody has drained
 	}
-	c.count(claim, r, min(settled, t.drained+1))
+	c.count(claim, r, min(settled, t.drained+1), settled == Never)
 	if settled == Never && r.void > t.drained {
 		lost(claim, p)
 	}

@@ -83,7 +83,7 @@ func TestRemovedMessageStaysAway(t *testing.T) {
 		situation{"", removed + "5 corrupt-state; 9 deliver a"},
 		situation{"", removed + "1 produce a; 9 deliver a"},
 		situation{"", "0 produce a; 2 remove a unknown; 9 deliver a"})
-	judgeAll(t, 3, []Topic{topicOf(Tracked, 1)}, situation{"", removed + "1 cut; 9 deliver a"})
+	judgeAll(t, 3, []Topic{topicOf(Tracked, 1)}, situation{"", removed + "1 cut until=4; 9 deliver a"})
 	judgeAll(t, 3, []Topic{topicOf(Tracked, 3)},
 		situation{"MSG-03", removed + "2.05 crash; 9 deliver a"},
 		situation{"", removed + "1 cut until=4; 3 deliver a"})
@@ -100,7 +100,7 @@ func TestPurgedMessageStaysAway(t *testing.T) {
 		situation{"", purged + "5 lose-disk; 9 deliver a"},
 		situation{"", purged + "5 produce a; 9 deliver a"},
 		situation{"", purged + "5 redrive topic=dead; 9 deliver a"},
-		situation{"", "0 produce a; 2 purge topic=dead; 9 deliver a topic=dead"},
+		situation{"", "0 produce a; 1 deliver a; 1.5 reject a; 2 purge topic=dead; 9 deliver a topic=dead"},
 		situation{"", "0 produce a; 2 purge until=10; 9 deliver a"},
 		situation{"", "0 produce a unknown; 2 purge; 9 deliver a"})
 	judgeAll(t, 3, []Topic{topicOf(Tracked, 1)}, situation{"", purged + "9 deliver a"})

@@ -34,6 +34,7 @@ type queued struct {
 func (c *checker) checkOrder() {
 	queues := map[keyID][]queued{}
 	var keys []keyID
+	lastSent := map[keyID]time.Duration{} // of the messages that have been delivered so far
 	for _, k := range c.copies {
 		l, m := k.leases[0], k.message
 		if l.kind != Ordered || l.delivery.Key == "" {
@@ -46,11 +47,13 @@ func (c *checker) checkOrder() {
 		if r.waiver != nil && r.waiver.Purge != nil && id.incarnation != "" {
 			r = ruling{void: Never} // the key tells its incarnations apart
 		}
+		isOvertaken := func(p *Call) bool { return p.Outcome == OK && p.End < lastSent[id] }
+		lastSent[id] = max(lastSent[id], m.sent)
 		if r.waiver != nil {
-			c.count(claim, r, Never)
+			c.count(claim, r, Never, slices.ContainsFunc(m.produces[:min(len(m.produces), 1)], isOvertaken))
 			continue
 		}
-		c.count(claim, r, k.leases[len(k.leases)-1].delivery.End)
+		c.count(claim, r, k.last().End, false)
 
 		q := queued{storedCopy: k, accepted: Never, leaves: m.mayDieFrom(k.topic)}
 		if p := c.orderedProduce(m, k.topic); p != nil {
@@ -313,7 +316,7 @@ func (c *checker) checkTurns(queue []queued) {
 		if i+1 < len(turns) && (!alone || len(ops) < searchLength) {
 			continue
 		}
-		if c.isIllegal(keyModel, ops) {
+		if c.isIllegal(InOrder, keyModel, ops) {
 			c.explainTurns(ops).drawWith(keyModel, ops)
 			return
 		}

@@ -124,7 +124,7 @@ func (c *checker) checkAcceptance(t *topic, p sizedProduce, earlier []*Call, bou
 	}
 	claim := p.claim(t, WithinLimits, SizeLimit, since)
 	stored := bounds.accepted.by(since) - bounds.removed.by(p.End)
-	if !c.isWaived(claim, p.End) && stored >= limit {
+	if c.violates(claim, p.End, stored >= limit) {
 		c.report(claim, "LIM-09", p.End, "was accepted, although its topic has stored at least %d bytes "+
 			"for %v, and its size limit is %d", stored, p.Start-since, limit)
 	}

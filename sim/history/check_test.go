@@ -2,6 +2,7 @@ package history
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"os"
 	"strconv"
@@ -66,6 +67,7 @@ func story(t *testing.T, nodes int, topics []Topic, text string) *History {
 			c.Outcome = Outcome(words[3])
 		}
 		c.Node, c.Bytes, c.TopicFull = fields["node"], int64(number(fields["bytes"])), fields["full"] != ""
+		c.Unavailable, c.Embedded = c.Op == Produce && c.Outcome == Refused && !c.TopicFull, fields["embedded"] != ""
 		switch place := topic + name + fields["copy"]; c.Op {
 		case Produce:
 			c.Message, c.Key, keys[name] = name, fields["key"], fields["key"]
@@ -79,6 +81,9 @@ func story(t *testing.T, nodes int, topics []Topic, text string) *History {
 			c.Message, c.Key, c.Offset, c.Handle = name, keys[name], offsets[place], fmt.Sprint("h", len(h.Calls))
 			c.Partition, c.Count = int(number(fields["partition"])), int(number(fields["count"]))
 			handles[name] = append(handles[name], c.Handle)
+		case Consume:
+			c.Partition, c.Pinned = int(number(fields["partition"])), fields["partition"] != ""
+			c.Outcome = cmp.Or(Outcome(name), OK)
 		case Run, Remove, DeadLetter, Redrive, Purge, Drained:
 			c.Message = name
 		default:
@@ -101,8 +106,15 @@ func topicOf(kind Kind, replicas int) Topic {
 
 func judgeAll(t *testing.T, nodes int, topics []Topic, situations ...situation) {
 	t.Helper()
+	judgeWith(t, Header{Nodes: nodes}, topics, situations...)
+}
+
+func judgeWith(t *testing.T, header Header, topics []Topic, situations ...situation) {
+	t.Helper()
 	for _, s := range situations {
-		v := Check(story(t, nodes, topics, s.story))
+		h := story(t, header.Nodes, topics, s.story)
+		h.Header = header
+		v := Check(h)
 		require.Zero(t, v.Undecided, s.story)
 		if s.rule == "" {
 			require.Empty(t, v.Violations, s.story)
@@ -185,7 +197,9 @@ func TestSecondCopies(t *testing.T) {
 		situation{"INV-15", leased1 + "2 deliver a copy=2"},
 		situation{"INV-15", leased1 + "1.5 crash; 2 deliver a copy=2"},
 		situation{"INV-15", leased1 + "2 deliver a copy=2 partition=1"},
-		situation{"", leased1 + "1.5 cut; 2 deliver a copy=2 partition=1"},
+		situation{"", leased1 + "1.5 cut until=4.5; 5 deliver a copy=2 partition=1"},
+		situation{"INV-15", leased1 + "1.5 cut until=1.7; 5 deliver a copy=2 partition=1"},
+		situation{"", leased1 + "1.5 cut until=2.5; 3 pause until=4; 5 deliver a copy=2 partition=1"},
 		situation{"", "0 produce a unknown; " + leased1 + "2 deliver a copy=2"},
 		situation{"RTY-12", "0 produce a id=x; 1 produce a id=x; 2 deliver a id=x; 3 deliver a id=x copy=2"},
 		situation{"", "0 produce a id=x; 70 produce a id=x; 72 deliver a id=x; 73 deliver a id=x copy=2"})
@@ -208,7 +222,7 @@ func TestAckWindows(t *testing.T) {
 		situation{"INV-07", acked2 + "2.05 stall until=9 node=n2; 9 crash node=n1" + again},
 		situation{"INV-07", acked2 + "2.05 stall until=9" + again},
 		situation{"", acked2 + "2.5 crash until=8; 8 power-loss" + again},
-		situation{"RTY-08", "0 produce a; 1 deliver a count=2; 2 release a; 3 deliver a count=1"})
+		situation{"RTY-08", "0 produce a; 31 deliver a count=2; 32 release a; 33 deliver a count=1"})
 
 	judgeAll(t, 3, []Topic{topicOf(Tracked, 3)},
 		situation{"", acked2 + "2.9 crash" + again},
@@ -298,7 +312,7 @@ func TestDelaysAndBackoffs(t *testing.T) {
 		situation{"", leased1 + "2 release a delay=5; 2.05 crash; 6 deliver a"},
 		situation{"RTY-06", leased1 + "2 release a delay=5; 3 crash; 6 deliver a"},
 		situation{"", "0 produce a; 1 deliver a count=1; 2 nack a; 3 deliver a count=2"},
-		situation{"RTY-06", "0 produce a; 1 deliver a count=3; 2 nack a; 6 deliver a count=4"})
+		situation{"RTY-06", "0 produce a; 61 deliver a count=3; 62 nack a; 66 deliver a count=4"})
 }
 
 // ORD-11, ORD-12, ORD-13, ORD-14
@@ -388,7 +402,8 @@ func TestTallySaysWhatWasJudged(t *testing.T) {
 	require.Equal(t, 3, v.Tally[LeaseHolds].Judged)
 	require.Equal(t, 1, v.Tally[LeaseHolds].AllWaived())
 	require.Contains(t, v.Tally.Waived(), "an ack stays (just before a crash)")
-	require.Regexp(t, `\nan ack stays +2 +1 +1  just before a crash\n`, v.Tally.String())
+	require.Regexp(t, `\nan ack stays +2 +1 +1 +0  just before a crash\n`, v.Tally.String())
+	require.Equal(t, map[string]int{rowTrackedLease.Cause: 1}, v.Tally[LeaseHolds].Happened)
 }
 
 func TestHistoriesThatProveNothing(t *testing.T) {
@@ -425,6 +440,8 @@ func TestViolationExplainsItself(t *testing.T) {
 	require.Equal(t, "INV-07: message a of t came back 18s after it was settled", v.Error())
 	require.Contains(t, v.Hint, "crash between 2s and 2.101s; power-loss between 2s and 3.101s")
 	require.Regexp(t, `(?s)produce a.*deliver a.*ack a.*FAULT crash.*deliver a`, v.Story())
+	require.Regexp(t, `deliver a.*<- here\n$`, v.Story())
+	require.Equal(t, "history/acks", v.Check)
 	var page bytes.Buffer
 	require.NoError(t, v.Draw(&page))
 	require.Contains(t, page.String(), "FAULT crash")
@@ -459,6 +476,8 @@ func TestWaiversQuoteTheGuarantees(t *testing.T) {
 		require.True(t, strings.Contains(text, w.Row.Quote), "the guarantees do not say: %s", w.Row.Quote)
 	}
 	require.Greater(t, len(causes), 20)
+	require.Contains(t, text, rowCursor.Quote)
+	require.Contains(t, text, rowTrouble.Quote)
 }
 
 func TestLateExpiryIsBounded(t *testing.T) {

@@ -35,8 +35,8 @@ type ruling struct {
 type judge struct {
 	// waivers has, for the claims of each promise and clause, those that may apply.
 	waivers [promiseCount][clauseCount][]*indexedWaiver
-	// trials are the faults that can test a claim, by Start. A stall cannot: it destroys nothing,
-	// and a simulated node has thousands.
+	// trials are the faults that can test a claim, by Start. A stall or an outage cannot: it
+	// destroys nothing, and a simulated node has thousands of stalls.
 	trials []trial
 	tally  Tally
 }
@@ -46,6 +46,7 @@ type indexedWaiver struct {
 	*Waiver
 	partitions map[Partition]bool
 	messages   map[messageInTopic]bool
+	oldestOpen map[Partition]int64 // see judge.oldestOpen
 }
 
 type messageInTopic struct{ topic, name string }
@@ -82,7 +83,7 @@ func newJudge(waivers []Waiver, faults []Fault) *judge {
 		}
 	}
 	for _, f := range faults {
-		if f.Kind != Stall {
+		if f.Kind != Stall && f.Kind != Outage {
 			j.trials = append(j.trials, trial{f.Start, setOf(f.Partitions)})
 		}
 	}
@@ -91,14 +92,14 @@ func newJudge(waivers []Waiver, faults []Fault) *judge {
 }
 
 // covers reports whether c is within w's scope. It builds w's sets on their first use.
-func (w *indexedWaiver) covers(c *claim) bool {
+func (j *judge) covers(w *indexedWaiver, c *claim) bool {
 	switch {
 	case w.Replicas != 0 && (w.Replicas > 1) != c.replicated,
 		!w.HasKind(c.kind), c.count < w.MinCount,
 		w.Topic != "" && w.Topic != c.topic.name,
 		w.Failed && !c.message.mayHaveFailed(),
 		w.Purge != nil && !c.mayBePurgedBy(w.Purge),
-		w.AfterOldestOpen && c.offset < w.oldestOpen[Partition{c.topic.name, c.partition}]+w.ExceptFirst:
+		w.AfterOldestOpen && (c.offset < w.ExceptFirst || c.offset < j.oldestOpen(w, c)+w.ExceptFirst):
 		return false
 	}
 	if w.Partitions != nil {
@@ -120,6 +121,37 @@ func (w *indexedWaiver) covers(c *claim) bool {
 	return w.Messages == nil || w.messages[messageInTopic{c.topic.name, c.message.name}]
 }
 
+// oldestOpen returns the first offset of c's partition that may have been open at w.OpenAt. All
+// before it had been acked by then, and no fault before w's may have undone those acks.
+func (j *judge) oldestOpen(w *indexedWaiver, c *claim) int64 {
+	partition := Partition{c.topic.name, c.partition}
+	oldest, isKnown := w.oldestOpen[partition]
+	if isKnown {
+		return oldest
+	}
+	mayBeOpen := func(k *storedCopy) bool {
+		for _, l := range k.leases {
+			for _, call := range l.calls {
+				if call.hasSettled() && call.End < w.OpenAt && j.ruleBefore(l.claim(AckStays, call), w.From).waiver == nil {
+					return false
+				}
+			}
+		}
+		return true
+	}
+	for ; ; oldest++ {
+		copies := c.topic.stored[place{c.partition, oldest}]
+		if len(copies) == 0 || slices.ContainsFunc(copies, mayBeOpen) {
+			break
+		}
+	}
+	if w.oldestOpen == nil {
+		w.oldestOpen = map[Partition]int64{}
+	}
+	w.oldestOpen[partition] = oldest
+	return oldest
+}
+
 func (c *claim) mayBePurgedBy(purge *Call) bool {
 	if c.incarnation != "" && purge.Incarnation != "" {
 		return c.incarnation == purge.Incarnation
@@ -128,13 +160,16 @@ func (c *claim) mayBePurgedBy(purge *Call) bool {
 }
 
 // rule returns from when c may be broken.
-func (j *judge) rule(c *claim) ruling {
-	r := ruling{void: Never}
+func (j *judge) rule(c *claim) ruling { return j.ruleBefore(c, Never) }
+
+// ruleBefore is like rule, and leaves out the waivers that begin at limit or later.
+func (j *judge) ruleBefore(c *claim, limit time.Duration) ruling {
+	r := ruling{void: limit}
 	// Steps of a clock add up, so their waivers are applied together.
 	step, shortened := ruling{void: Never}, time.Duration(0)
 	lengthened := time.Duration(0) // and so do the delays of an expiry
 	for _, w := range j.waivers[c.promise][c.clause] {
-		if c.to < w.Since || w.Until < c.from || r.void <= w.From || !w.covers(c) {
+		if c.to < w.Since || w.Until < c.from || r.void <= w.From || !j.covers(w, c) {
 			continue
 		}
 		void := w.From
@@ -169,11 +204,15 @@ func (j *judge) rule(c *claim) ruling {
 // deadline returns the earliest time at which a lease, a delay or a backoff may end by itself.
 func (c *claim) deadline() time.Duration { return c.from + c.lasts - drift(c.lasts) }
 
-// count adds a claim to the tally. end is when the claim was fulfilled or ran out.
-func (j *judge) count(c *claim, r ruling, end time.Duration) {
+// count adds a claim to the tally. end is when the claim was fulfilled or ran out, and broken says
+// that a client has seen it broken.
+func (j *judge) count(c *claim, r ruling, end time.Duration, broken bool) {
 	count := &j.tally[c.promise]
 	if r.waiver != nil && r.void < end {
-		count.waive(r.waiver.Row.Cause, 1)
+		addTo(&count.Waived, r.waiver.Row.Cause, 1)
+		if broken {
+			addTo(&count.Happened, r.waiver.Row.Cause, 1)
+		}
 		return
 	}
 	count.Judged++
@@ -190,10 +229,10 @@ func (j *judge) count(c *claim, r ruling, end time.Duration) {
 	}
 }
 
-// isWaived counts a claim that a call which ended at the given time has put to the test, and
-// reports whether it may be broken by then.
-func (j *judge) isWaived(c *claim, at time.Duration) bool {
+// violates counts a claim that a call which ended at the given time has kept or broken, and reports
+// whether it is broken without a waiver.
+func (j *judge) violates(c *claim, at time.Duration, broken bool) bool {
 	r := j.rule(c)
-	j.count(c, r, at+1)
-	return r.void <= at
+	j.count(c, r, at+1, broken)
+	return broken && r.void > at
 }

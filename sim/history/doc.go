@@ -7,35 +7,34 @@
 // [Check] judges each [Promise] for each message: that it is not lost, arrives unchanged and is
 // stored once; that its acks stay; that its leases, delays and backoffs last; that an ended lease
 // stays ended; that its nacks are counted; that it stays away once it has died or was removed or
-// purged; and that keys keep their order and topics their limits. Porcupine checks that the calls
-// on each stored copy of a message are linearizable, and so are the deliveries of each ordered key.
+// purged; that only failures are counted; and that keys keep their order and topics their limits.
+// Porcupine checks that the calls on each stored copy of a message are linearizable, and so are the
+// deliveries of each ordered key. A [Header.Complete] history must also show [Progress].
 //
 // # What it does not verify
 //
-// It judges safety, not speed: a message that arrives late passes, as does a request that fails.
 // It cannot see a fault's effect that no client has met, such as an undone ack in a topic that
 // nobody consumes again. It takes an ack with an unknown outcome for a success when it looks for
-// lost messages. It does not check pauses of a topic, fair turns, remote children, or how often a
-// child or a dead-letter topic stores a message. Nor does it check what a history cannot show:
+// lost messages. It does not check that a paused topic delivers nothing, nor fair turns, remote
+// children, or how often a dead-letter topic stores a message. Nor does it check what a history
+// cannot show:
 //
-//   - whether an expired lease was a failure, and so whether a delivery count is too high or a
-//     dead letter too early, because a delivery whose response was lost may have failed too;
+//   - whether an expired lease was a failure, unless an outage of its partition has spared it;
 //   - that only one of two messages with different names and the same ID is delivered, because
 //     their users or partition parameters may differ;
 //   - that a removed message stays away if it may have a second copy, or a purged one with one copy
 //     in a cluster, where it may have been provisional.
 //
-// Package check has rules for most of those.
-//
 // # Claims and waivers
 //
 // A successful call gives its client a claim: after an ack, for example, that this copy of the
 // message is not delivered again. The guarantees let some faults break some claims, and a [Waiver]
-// is one such exception. [Waivers] derives all of them. Nothing else excuses a broken claim, and
-// the [Tally] counts each claim as judged or as waived.
+// is one such exception. [Waivers] derives all of them but the one for [Progress], which holds only
+// absent faults. The [Tally] counts each claim as judged or as waived, and how many of the waived
+// ones were really broken.
 //
 // # Reading order
 //
-// history.go is the record, and waivers.go the exceptions. check.go groups the calls by message,
-// copy and lease, and the other check_*.go have the rules.
+// history.go is the record, and waivers.go and trouble.go the exceptions. check.go groups the calls
+// by message, copy and lease, and the other check_*.go have the rules.
 package history

@@ -107,7 +107,11 @@ func Read(r io.Reader) (*History, error) {
 	if err := p.parse(r); err != nil {
 		return nil, err
 	}
-	if bad := p.history.firstInvalid(); bad != nil {
+	bad := p.history.firstInvalid()
+	if bad == nil {
+		bad = p.history.firstHastyDrain()
+	}
+	if bad != nil {
 		return nil, &LineError{p.lines[bad.section][bad.index], bad.err}
 	}
 	return p.history, nil

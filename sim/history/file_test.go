@@ -200,3 +200,19 @@ func FuzzRead(f *testing.F) {
 		require.Equal(t, written, fileOf(t, again))
 	})
 }
+
+func TestReadRefusesTimesInAnotherUnit(t *testing.T) {
+	h := story(t, 1, []Topic{topicOf(Plain, 1)}, acked2+"9 drained until=40")
+	read := func() error {
+		var file bytes.Buffer
+		require.NoError(t, h.Write(&file))
+		_, err := Read(&file)
+		return err
+	}
+	require.NoError(t, read())
+	for i := range h.Calls {
+		h.Calls[i].Start /= 1000
+		h.Calls[i].End /= 1000
+	}
+	require.ErrorContains(t, read(), "line 6: the drain ends 38.999ms after the last delivery")
+}

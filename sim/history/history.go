@@ -35,6 +35,10 @@ type Header struct {
 	// Compresses says that the nodes compress their logs, so that a topic may be smaller than its
 	// messages.
 	Compresses bool `json:"compresses,omitempty"`
+	// Complete says that the recorder sees everything: each consume whose response was lost is a
+	// [Consume], and each delay or outage that exceeds Slack is a [Fault]. Only then is [Progress]
+	// judged. A recorder of real processes cannot know that much.
+	Complete bool `json:"complete,omitempty"`
 }
 
 // Kind is the kind of a topic. Each kind keeps the promises of those before it.
@@ -65,6 +69,11 @@ type Topic struct {
 	// AckSpan is how far beyond a partition's oldest open message a plain topic can deliver: the
 	// sum of its caps on leases and on messages acked ahead. Leave it 0 for the default caps.
 	AckSpan int `json:"ack_span,omitempty"`
+	// MaxInFlight and MaxAckedAhead are those caps, and Paused says that it grants no leases. Only
+	// a Complete history needs them. A cap of 0 is none.
+	MaxInFlight   int  `json:"max_in_flight,omitempty"`
+	MaxAckedAhead int  `json:"max_acked_ahead,omitempty"`
+	Paused        bool `json:"paused,omitempty"`
 	// MaxSize is the topic's size limit in bytes, or 0. DeleteAcked matters only if it has one.
 	MaxSize     int64 `json:"max_size,omitempty"`
 	DeleteAcked bool  `json:"delete_acked,omitempty"`
@@ -105,12 +114,16 @@ type Op string
 // outcome.
 const (
 	// Produce is one attempt to send one message: Message, Key, ID, Content, Headers, Delay, Batch,
-	// Bytes, TopicFull.
+	// Bytes, TopicFull, Unavailable.
 	Produce Op = "produce"
 	// Deliver is one message in the response to a consume: Message, Key, ID, Content, Headers,
 	// Partition, Offset, Handle, Visibility, Count, FirstReceived, Batch. Its outcome is always OK.
-	// A consume that returns no message has no place in a history.
 	Deliver Op = "deliver"
+	// Consume is what the deliveries do not show of a consume: Pinned, Partition, Visibility,
+	// Embedded. If it is OK, a consumer has waited from Start to End, and had no message before End.
+	// If it is Unknown, it may have taken leases that no client has got. Only a Complete history
+	// needs any.
+	Consume Op = "consume"
 
 	// These act on a lease, and get Gone once it has ended: Handle.
 	Ack     Op = "ack"
@@ -180,7 +193,10 @@ type Call struct {
 	// marks one that a size limit has refused. Both are needed only for a topic with such a limit.
 	Bytes     int64 `json:"bytes,omitempty"`
 	TopicFull bool  `json:"topic_full,omitempty"`
+	// Unavailable marks a Produce that has failed through no fault of its client: HTTP's 5xx.
+	Unavailable bool `json:"unavailable,omitempty"`
 
+	Pinned    bool   `json:"pinned,omitempty"` // a Consume has asked only for Partition
 	Partition int    `json:"partition,omitempty"`
 	Offset    int64  `json:"offset,omitempty"`
 	Handle    string `json:"handle,omitempty"` // the receipt handle
@@ -222,6 +238,9 @@ const (
 	// Stall is a disk that is slow, full or failing, or a process that is short of CPU time. It
 	// destroys nothing.
 	Stall FaultKind = "stall"
+	// Outage is a time in which a node or a partition does not serve, for a reason that undoes
+	// nothing by itself. If it lists Partitions, no node has served those for all of that time.
+	Outage FaultKind = "outage"
 	// Clock is a step of a wall clock; see [Fault.By].
 	Clock FaultKind = "clock"
 	// Move is a graceful change of owner or leader, as after a join or a decommission.
@@ -246,7 +265,7 @@ const (
 // FaultKinds lists all kinds of fault, the mildest first.
 func FaultKinds() []FaultKind {
 	return []FaultKind{
-		Move, Stop, Crash, PowerLoss, Failover, Pause, Cut, Stall, Clock,
+		Move, Stop, Crash, PowerLoss, Failover, Pause, Cut, Stall, Outage, Clock,
 		Promotion, CorruptState, Corrupt, LoseDisk, Disaster,
 	}
 }

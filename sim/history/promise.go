@@ -25,24 +25,26 @@ const (
 	BackoffHolds                // nor is one that was given back with a backoff
 	InOrder                     // the messages of an ordered key take turns, in the order of acceptance
 	WithinLimits                // leases stay within the concurrencies and rates, and a topic within its size
+	Progress                    // absent faults, a waiting consumer gets a due message, and a topic with room accepts
 	promiseCount
 )
 
-var promiseNames = [promiseCount]string{
-	NoLoss:       "no message is lost",
-	Unchanged:    "it arrives unchanged",
-	StoredOnce:   "it is stored once",
-	AckStays:     "an ack stays",
-	LeaseHolds:   "a lease holds",
-	LeaseEnds:    "an ended lease is over",
-	DelayHolds:   "a delay holds",
-	BackoffHolds: "a backoff holds",
-	InOrder:      "a key keeps its order",
-	WithinLimits: "a limit holds",
+var promises = [promiseCount]struct{ check, text string }{
+	NoLoss:       {"loss", "no message is lost"},
+	Unchanged:    {"contents", "it arrives unchanged"},
+	StoredOnce:   {"copies", "it is stored once"},
+	AckStays:     {"acks", "an ack stays"},
+	LeaseHolds:   {"leases", "a lease holds"},
+	LeaseEnds:    {"ended-leases", "an ended lease is over"},
+	DelayHolds:   {"delays", "a delay holds"},
+	BackoffHolds: {"backoffs", "a backoff holds"},
+	InOrder:      {"order", "a key keeps its order"},
+	WithinLimits: {"limits", "a limit holds"},
+	Progress:     {"liveness", "work is not held up"},
 }
 
 // String returns the promise in a user's words.
-func (p Promise) String() string { return promiseNames[p] }
+func (p Promise) String() string { return promises[p].text }
 
 // Count says how a promise has fared. Each claim is either judged or waived.
 type Count struct {
@@ -52,11 +54,22 @@ type Count struct {
 	// Waived counts the other claims, by the Cause of their [Row]. A waived claim is still judged
 	// up to the time of its fault, and most are kept all the same.
 	Waived map[string]int `json:"waived,omitempty"`
+	// Happened counts the waived claims that a client has seen broken, such as an ack that was
+	// really undone. It has the keys of Waived.
+	Happened map[string]int `json:"happened,omitempty"`
+	// Searched is how many stored copies or ordered keys had overlapping calls, so that porcupine
+	// has searched for a legal order of them.
+	Searched int `json:"searched,omitempty"`
 }
 
 // AllWaived returns the sum of c.Waived.
-func (c Count) AllWaived() (sum int) {
-	for _, n := range c.Waived { // order-free: a sum
+func (c Count) AllWaived() int { return sumOf(c.Waived) }
+
+// AllHappened returns the sum of c.Happened.
+func (c Count) AllHappened() int { return sumOf(c.Happened) }
+
+func sumOf(counts map[string]int) (sum int) {
+	for _, n := range counts { // order-free: a sum
 		sum += n
 	}
 	return sum
@@ -69,11 +82,11 @@ func (c Count) Causes() []string {
 	})
 }
 
-func (c *Count) waive(cause string, claims int) {
-	if c.Waived == nil {
-		c.Waived = map[string]int{}
+func addTo(counts *map[string]int, cause string, claims int) {
+	if *counts == nil {
+		*counts = map[string]int{}
 	}
-	c.Waived[cause] += claims
+	(*counts)[cause] += claims
 }
 
 // Tally has a Count for each [Promise]. The zero value is empty.
@@ -84,10 +97,22 @@ func (t *Tally) Add(other Tally) {
 	for p, c := range other {
 		t[p].Judged += c.Judged
 		t[p].Tested += c.Tested
+		t[p].Searched += c.Searched
 		for cause, n := range c.Waived { // order-free: sums
-			t[p].waive(cause, n)
+			addTo(&t[p].Waived, cause, n)
+		}
+		for cause, n := range c.Happened { // order-free: sums
+			addTo(&t[p].Happened, cause, n)
 		}
 	}
+}
+
+// Searched returns how many histories of a stored copy or an ordered key porcupine has checked.
+func (t Tally) Searched() (sum int) {
+	for _, c := range t {
+		sum += c.Searched
+	}
+	return sum
 }
 
 // Waived describes each promise that was waived, and why, without numbers.
@@ -106,32 +131,33 @@ func (t Tally) String() string { return t.Table(3) }
 
 // Table is like String, and lists up to maxCauses causes for each promise.
 func (t Tally) Table(maxCauses int) string {
-	const format = "%-22s %10s %17s %8s  %s"
+	const format = "%-22s %10s %17s %8s %9s  %s"
 	var b strings.Builder
-	row := func(promise, judged, tested, waived, cause string) {
-		b.WriteString(strings.TrimRight(fmt.Sprintf(format, promise, judged, tested, waived, cause), " "))
+	row := func(cells ...any) {
+		b.WriteString(strings.TrimRight(fmt.Sprintf(format, cells...), " "))
 		b.WriteByte('\n')
 	}
 	number := func(n int) string { return humanize.Comma(int64(n)) }
 
-	row("promise", "judged", "then met a fault", "waived", "")
+	row("promise", "judged", "then met a fault", "waived", "happened", "")
 	var unclaimed []string
 	for p, c := range t {
 		name, judged, tested := Promise(p).String(), number(c.Judged), number(c.Tested)
-		causes, rest := c.Causes(), c.AllWaived()
+		causes, waived, happened := c.Causes(), c.AllWaived(), c.AllHappened()
 		switch {
-		case c.Judged+rest == 0:
+		case c.Judged+waived == 0:
 			unclaimed = append(unclaimed, name)
-		case rest == 0:
-			row(name, judged, tested, "0", "")
+		case waived == 0:
+			row(name, judged, tested, "0", "", "")
 		}
 		for i, cause := range causes {
 			if i == maxCauses && i+1 < len(causes) {
-				row("", "", "", number(rest), fmt.Sprintf("for %d rarer causes", len(causes)-i))
+				row("", "", "", number(waived), number(happened), fmt.Sprintf("for %d rarer causes", len(causes)-i))
 				break
 			}
-			row(name, judged, tested, number(c.Waived[cause]), cause)
-			name, judged, tested, rest = "", "", "", rest-c.Waived[cause]
+			row(name, judged, tested, number(c.Waived[cause]), number(c.Happened[cause]), cause)
+			name, judged, tested = "", "", ""
+			waived, happened = waived-c.Waived[cause], happened-c.Happened[cause]
 		}
 	}
 	if len(unclaimed) > 0 {

@@ -31,6 +31,16 @@ type topic struct {
 	reach    []*topic
 	children []*topic
 	redrives []*Call // of this topic's messages, back to their sources
+	consumes []*Call // those of the operation Consume
+	asked    terms   // the lengths of the leases that calls have asked for, or 0
+	// stored has its copies. A place has several if a purge or a loss has let it be used again.
+	stored map[place][]*storedCopy
+}
+
+// place is where in its topic a copy is stored.
+type place struct {
+	partition int
+	offset    int64
 }
 
 // beginning is a time before every other.
@@ -80,6 +90,14 @@ func (t *topic) termsDuring(from, to time.Duration) terms {
 	return weakest
 }
 
+// leaseLengths returns terms with the shortest and the longest lease that t's settings or its
+// clients have ever asked for.
+func (t *topic) leaseLengths() terms {
+	all := t.termsDuring(beginning, Never)
+	all.shortest, all.longest = min(all.shortest, cmp.Or(t.asked.shortest, Never)), max(all.longest, t.asked.longest)
+	return all
+}
+
 // backoff returns the shortest wait that may have followed a message's nth failure.
 func (t *topic) backoff(failure int, from, to time.Duration) time.Duration {
 	shortest := Never
@@ -90,6 +108,17 @@ func (t *topic) backoff(failure int, from, to time.Duration) time.Duration {
 		shortest = min(shortest, v.Backoff[min(failure, len(v.Backoff))-1])
 	}
 	return shortest
+}
+
+// longestBackoff returns the longest wait that t's settings have ever given a failure, with its
+// jitter of up to a tenth.
+func (t *topic) longestBackoff() (longest time.Duration) {
+	for _, v := range t.versions {
+		for _, backoff := range v.Backoff {
+			longest = max(longest, backoff+backoff/10)
+		}
+	}
+	return longest
 }
 
 // lastDelivery returns the lowest delivery count at which a failure may ever have made a dead
@@ -129,7 +158,7 @@ func topicsOf(h *History) (byName map[string]*topic, all []*topic) {
 	byName = map[string]*topic{}
 	for _, v := range h.Topics {
 		if byName[v.Name] == nil {
-			byName[v.Name] = &topic{name: v.Name, drained: beginning}
+			byName[v.Name] = &topic{name: v.Name, drained: beginning, stored: map[place][]*storedCopy{}}
 			all = append(all, byName[v.Name])
 		}
 		byName[v.Name].versions = append(byName[v.Name].versions, v)

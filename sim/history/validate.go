@@ -63,11 +63,47 @@ func (h *History) firstInvalid() *invalidElement {
 	return nil
 }
 
+// firstHastyDrain returns the first drain that has ended within a lease of its topic's last
+// delivery, or nil. It cannot have seen a lease expire. The likely cause is a recorder that writes
+// its times in another unit than its durations, which would shrink every interval into an ack
+// window. A Complete history's recorder knows without waiting that a topic is empty.
+func (h *History) firstHastyDrain() *invalidElement {
+	if h.Complete {
+		return nil
+	}
+	topics, _ := topicsOf(h)
+	delivered := map[string][]time.Duration{}
+	for i := range h.Calls {
+		if c := &h.Calls[i]; c.Op == Deliver {
+			delivered[c.Topic] = append(delivered[c.Topic], c.End)
+		}
+	}
+	for _, times := range delivered { // order-free: each on its own
+		slices.Sort(times)
+	}
+	for i := range h.Calls {
+		c := &h.Calls[i]
+		if c.Op != Drained {
+			continue
+		}
+		n, _ := slices.BinarySearch(delivered[c.Topic], c.End+1)
+		if n == 0 {
+			continue
+		}
+		quiet, lease := c.End-delivered[c.Topic][n-1], topics[c.Topic].termsDuring(c.End, c.End).shortest
+		if quiet < lease {
+			return &invalidElement{callSection, i, fmt.Errorf("the drain ends %v after the last delivery from "+
+				"%.80q, but must outlast its lease of %v; are all times in nanoseconds?", quiet, c.Topic, lease)}
+		}
+	}
+	return nil
+}
+
 var (
 	// The operations that name a lease by its handle, and those that name a message.
 	opsWithHandle  = []Op{Ack, Nack, Release, Reject, Extend, Delete, ChangeVisibility}
 	opsWithMessage = []Op{Produce, Deliver, Run, Remove, DeadLetter}
-	allOps         = slices.Concat(opsWithMessage, opsWithHandle, []Op{Redrive, Purge, Drained})
+	allOps         = slices.Concat(opsWithMessage, opsWithHandle, []Op{Consume, Redrive, Purge, Drained})
 )
 
 func (op Op) isKnown() bool { return slices.Contains(allOps, op) }
@@ -77,6 +113,8 @@ func (op Op) possibleOutcomes() []Outcome {
 	switch op {
 	case Deliver, Drained:
 		return []Outcome{OK}
+	case Consume:
+		return []Outcome{OK, Unknown}
 	case Produce, Purge:
 		return []Outcome{OK, Refused, Unknown}
 	}
@@ -126,6 +164,8 @@ func (v *validator) topic(t *Topic) error {
 		requireDuration("parent_delay", t.ParentDelay),
 		requireDuration("burst", t.Burst),
 		requireNotNegative("ack_span", t.AckSpan),
+		requireNotNegative("max_in_flight", t.MaxInFlight),
+		requireNotNegative("max_acked_ahead", t.MaxAckedAhead),
 		requireNotNegative("max_size", t.MaxSize),
 		requireNotNegative("max_deliveries", t.MaxDeliveries),
 		requireNotNegative("concurrency", t.Concurrency),

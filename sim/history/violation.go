@@ -14,13 +14,24 @@ import (
 
 // Violation is a broken promise that no waiver covers.
 type Violation struct {
-	Promise        Promise
-	Rule           string // an ID from docs/requirements.md
+	Promise Promise
+	Rule    string // an ID from docs/requirements.md
+	// Check names the check that found it after its promise, as in "history/acks".
+	Check string
+
 	Topic, Message string
-	Text           string        // one line that says what happened
-	At             time.Duration // when it showed
-	Calls          []Call        // about the message, and any other that is involved, by Start
-	Faults         []Fault       // between the first of those calls and At, by Start
+	// Partition and Offset are where the message is stored. Partition is -1 if the violation is not
+	// about one stored copy.
+	Partition int
+	Offset    int64
+
+	Text string        // one line that says what happened
+	At   time.Duration // when it showed
+	// Failed is the call that showed it: the delivery that came too early, the consume that got
+	// nothing, or the produce of a message that is lost. It is one of Calls.
+	Failed Call
+	Calls  []Call  // about the message, and any other that is involved, by Start
+	Faults []Fault // between the first of those calls and At, by Start
 	// Hint says which kinds of fault would explain it, and when they would have had to happen.
 	Hint string
 
@@ -34,7 +45,10 @@ func (v *Violation) Error() string { return v.Rule + ": " + v.Text }
 // report adds a violation of a claim. The text continues a sentence about the claim's message.
 func (c *checker) report(claim *claim, rule string, at time.Duration, format string, args ...any) *Violation {
 	m := claim.message
-	v := &Violation{Promise: claim.promise, Rule: rule, Topic: claim.topic.name, Message: m.name, At: at}
+	v := &Violation{
+		Promise: claim.promise, Rule: rule, Check: "history/" + promises[claim.promise].check,
+		Topic: claim.topic.name, Message: m.name, Partition: claim.partition, Offset: claim.offset, At: at,
+	}
 	if len(c.verdict.Violations) == maxViolations {
 		return v
 	}
@@ -47,8 +61,14 @@ func (c *checker) report(claim *claim, rule string, at time.Duration, format str
 		}
 	}
 	v.addCalls(m)
+	for _, call := range v.Calls {
+		// Of the calls that ended at that instant, an ack can only have followed a delivery.
+		if call.End == at && call.Op != Purge && v.Failed.Op != Deliver || v.Failed.Op == "" && call.Op == Produce {
+			v.Failed = call
+		}
+	}
 	for _, f := range c.Faults {
-		elsewhere := f.Kind == Move && f.Partitions != nil &&
+		elsewhere := (f.Kind == Move || f.Kind == Failover) && f.Partitions != nil &&
 			!slices.ContainsFunc(f.Partitions, func(p Partition) bool { return p.Topic == v.Topic })
 		if f.End >= m.sent && f.Start <= at && !elsewhere {
 			v.Faults = append(v.Faults, f)
@@ -64,6 +84,9 @@ func (v *Violation) involving(m *message) {
 		v.addCalls(m)
 	}
 }
+
+// shownBy makes call, which is about no message, the one that failed.
+func (v *Violation) shownBy(call *Call) { v.Failed, v.Calls = *call, append(v.Calls, *call) }
 
 func (v *Violation) addCalls(m *message) {
 	for _, call := range slices.Concat(m.produces, m.actions) {
@@ -88,9 +111,13 @@ func (v *Violation) drawWith(model porcupine.Model, ops []porcupine.Operation) {
 // hint tries each kind of fault on a claim that was broken at the given time, and describes those
 // whose waivers would cover it. It thus cannot disagree with [Waivers].
 func (c *checker) hint(claim *claim, at time.Duration) string {
+	if claim.promise == Progress {
+		return "no fault was under way, and the recovery from the last one was over"
+	}
 	explains := func(kind FaultKind, when time.Duration) bool {
 		d := newDeriver(c.Header, []Fault{{Kind: kind, Start: when, End: when}})
 		d.forFault(&d.faults[0])
+		d.forReroutes()
 		return newJudge(d.waivers, nil).rule(claim).void <= at
 	}
 	var kinds []string
@@ -140,7 +167,11 @@ func (v *Violation) Story() string {
 	var lines []line
 	for i := range v.Calls {
 		call := &v.Calls[i]
-		lines = append(lines, line{call.Start, call.latestEffect(), call.describe()})
+		text := call.describe()
+		if *call == v.Failed {
+			text += "  <- here"
+		}
+		lines = append(lines, line{call.Start, call.latestEffect(), text})
 	}
 	stalls := 0
 	for _, f := range slices.Backward(v.Faults) {
@@ -186,7 +217,9 @@ func (c *Call) describe() string {
 	if c.Node != "" {
 		text += ", at " + c.Node
 	}
-	if c.Op != Deliver {
+	if c.Op == Consume && c.Outcome == OK {
+		text += ": nothing"
+	} else if c.Op != Deliver {
 		text += ": " + string(c.Outcome)
 	}
 	return text

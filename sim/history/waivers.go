@@ -79,9 +79,10 @@ var (
 var (
 	rowReroute = Row{
 		"rerouted during a fault",
-		"A partition has stored the message, the accepting node does not know that",
+		"the accepting node does not know that, and the partition then stays unavailable",
 	}
 	rowCheckpoint  = Row{"a WAL's checkpoint was lost", "or has lost the checkpoint of its ingress WAL"}
+	rowCursor      = Row{"a parent or a child was damaged", "The child may get the last messages twice"}
 	rowRedrive     = Row{"it may have been redriven", "a message can be in both topics"}
 	rowProvisional = Row{"its topic was purged or deleted", "they go to the new one, even those already consumed"}
 )
@@ -93,6 +94,12 @@ var rowUnmeasured = Row{
 		"moving or damaged, and for up to 10 s afterwards",
 }
 
+// The exception to progress.
+var rowTrouble = Row{
+	"during a fault or the recovery from it",
+	"Absent faults, a waiting consumer gets any message that the limits allow",
+}
+
 // The times in those rows.
 const (
 	defaultCrashWindow     = 100 * time.Millisecond
@@ -102,6 +109,10 @@ const (
 	unconfirmedLease       = 10 * time.Second // RTY-16
 	// remeasuredAfter is how long the nodes may take to find each other again after a fault.
 	remeasuredAfter = 10 * time.Second
+	// rerouteAfter is how long a partition must be unavailable before a node reroutes its messages,
+	// and retriesWithin how long that node may take to notice that a fault is over.
+	rerouteAfter  = 3 * time.Second
+	retriesWithin = time.Second
 	// longStall is the shortest stall that can make one node's request to another time out.
 	longStall = time.Second
 )
@@ -160,7 +171,6 @@ type Scope struct {
 	AfterOldestOpen bool
 	OpenAt          time.Duration
 	ExceptFirst     int64
-	oldestOpen      map[Partition]int64 // those offsets, which [Check] finds in the calls
 }
 
 // HasKind reports whether the scope includes topics of kind k.
@@ -210,6 +220,7 @@ func waiversOf(h *History, topics []*topic) []Waiver {
 	for i := range d.faults {
 		d.forFault(&d.faults[i])
 	}
+	d.forReroutes()
 	for _, t := range topics {
 		d.forRetention(t)
 		d.forRedrives(t)
@@ -245,6 +256,8 @@ func before(f *Fault, row Row, replicas int) Waiver {
 // forFault says what each kind of fault may cost.
 func (d *deriver) forFault(f *Fault) {
 	switch f.Kind {
+	case Outage:
+		return // see forReroutes and troubles
 	case Move:
 		d.endsPlainLeases(f)
 	case Stop:
@@ -252,7 +265,6 @@ func (d *deriver) forFault(f *Fault) {
 		if d.isAnotherMissing(f) { // a leader may have had no follower left to store its last acks
 			d.deposesLeaders(f, f.End)
 		}
-		d.reroutes(f)
 	case Crash:
 		d.endsProcess(f, rowCrash, d.CrashWindow)
 	case PowerLoss:
@@ -265,9 +277,6 @@ func (d *deriver) forFault(f *Fault) {
 		d.deposesLeaders(f, f.End+deposedFor+d.Slack)
 		if f.Kind != Stall || f.End-f.Start >= longStall {
 			d.losesConfirmations(f)
-		}
-		if f.Kind != Pause || f.End-f.Start >= longStall {
-			d.reroutes(f)
 		}
 	case Clock:
 		d.stepsClock(f)
@@ -284,7 +293,6 @@ func (d *deriver) forFault(f *Fault) {
 		d.waive(w, undone...)
 		d.waive(w, LeaseEnds)
 		d.deposesLeaders(f, f.End)
-		d.reroutes(f)
 		if len(f.Messages) > 0 {
 			w = before(f, rowCheckpoint, 1)
 			w.Partitions, w.Messages = nil, f.Messages
@@ -357,13 +365,15 @@ func (d *deriver) endsProcess(f *Fault, row Row, window time.Duration) {
 
 	threeCopies := before(f, rowFailover, 3)
 	threeCopies.Since = d.unsavedSince(f, max(failoverWindow, d.CrashWindow))
+	if f.Partitions != nil { // its recorder knows of a longer stall, and records that as a Failover
+		threeCopies.Since = max(threeCopies.Since, f.Start-max(failoverWindow, d.CrashWindow)-longStall)
+	}
 	d.waive(threeCopies, undone...)
 	if d.isAnotherMissing(f) {
 		d.deposesLeaders(f, f.End)
 	}
 
 	d.losesConfirmations(f)
-	d.reroutes(f)
 }
 
 // unsavedSince returns the time from which f's node may not have saved what it was told, if that
@@ -425,15 +435,47 @@ func (d *deriver) losesConfirmations(f *Fault) {
 	}
 }
 
-// reroutes allows a second copy in another partition, of a message that was on its way during f.
-func (d *deriver) reroutes(f *Fault) {
-	if d.Nodes == 1 && f.Kind != Stall && f.Kind != CorruptState {
-		return // a node that is down or paused cannot find its own partitions unavailable
+// forReroutes allows a second copy in another partition, of a message that was on its way while
+// faults may have kept a partition unavailable for long enough. Faults that follow each other
+// closely add up.
+func (d *deriver) forReroutes() {
+	w := Waiver{Clause: OtherPartition, Row: rowReroute, Scope: Scope{Replicas: 1}, Until: beginning}
+	isLong := false
+	flush := func() {
+		if isLong {
+			d.waive(w, StoredOnce)
+		}
 	}
-	d.waive(Waiver{
-		Clause: OtherPartition, Row: rowReroute, Scope: Scope{Replicas: 1},
-		Since: f.Start, Until: f.End, From: f.Start,
-	}, StoredOnce)
+	for i := range d.faults {
+		f := &d.faults[i]
+		lasts, hides := d.hidesPartitions(f)
+		if !hides {
+			continue
+		}
+		if f.Start > w.Until {
+			flush()
+			w.Since, w.From, isLong = f.Start, f.Start, false
+		}
+		w.Until = max(w.Until, min(f.End+retriesWithin+d.Slack, Never))
+		isLong = isLong || lasts || w.Until-w.Since >= rerouteAfter
+	}
+	flush()
+}
+
+// hidesPartitions reports whether f may make a partition unavailable, and whether that may last for
+// any time after its end.
+func (d *deriver) hidesPartitions(f *Fault) (lasts, hides bool) {
+	switch f.Kind {
+	case Stall:
+		return false, true
+	case CorruptState:
+		return true, true
+	case Pause, Cut, Outage: // a node that is down or paused cannot find its own partitions unavailable
+		return false, d.Nodes > 1
+	case Stop, Crash, PowerLoss, LoseDisk: // only a Complete history says when the node serves again
+		return !d.Complete, d.Nodes > 1
+	}
+	return false, false
 }
 
 // stepsClock lets a step forward shorten what is stored as a time of day, by the size of the step.

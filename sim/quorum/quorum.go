@@ -130,6 +130,7 @@ func (q *Quorum) Depose() {
 
 // Stall stops a machine's replica from applying entries for d. It still votes.
 func (q *Quorum) Stall(m *sim.Machine, d time.Duration) {
+	m.ReportMetadataStall(d)
 	q.volumeOf(m).stalled = q.w.Now().Add(d)
 	q.wakeAll()
 }

@@ -142,14 +142,3 @@ func (q notedQueue) ConsumeTopics(
 	q.run.logDelivered("consume", ds...)
 	return ds, err
 }
-
-func (q recordedQueue) ConsumeTopics(
-	r *private.ConsumeRequest, sources []cluster.Source, count int, fit func(*engine.Delivery) bool,
-) (ds []*engine.Delivery, err error) {
-	received := q.consuming(r)
-	ds, err = q.queue.ConsumeTopics(r, sources, count, fit)
-	for run := range cluster.TopicRuns(ds) {
-		received(run...)
-	}
-	return ds, err
-}

@@ -59,6 +59,7 @@ func (f *clusterRun) stopFaults() bool {
 func (f *clusterRun) intercept(at *node, op wire.Op, h rpc.Handler) (end func()) {
 	calls := at.member.Calls()
 	endFault := f.check.Fault(check.Intercepted, at.name)
+	endOutage := at.recordOutage()
 	class, handler := calls.Handler(op)
 	calls.Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
 		if reply, err := h(r); reply != nil || err != nil {
@@ -68,6 +69,7 @@ func (f *clusterRun) intercept(at *node, op wire.Op, h rpc.Handler) (end func())
 	})
 	return func() {
 		calls.Handle(op, class, handler)
+		endOutage()
 		endFault()
 	}
 }

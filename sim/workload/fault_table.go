@@ -48,7 +48,7 @@ var faultTable []fault
 // cause other faults look them up in the table.
 func init() {
 	faultTable = slices.Concat(
-		processFaults(), networkFaults(), storageFaults(), damageFaults(), operatorFaults())
+		processFaults(), networkFaults(), storageFaults(), damageFaults(), operatorFaults(), leaderFaults())
 }
 
 func processFaults() []fault {
@@ -328,6 +328,11 @@ func damageFaults() []fault {
 			word: "flip-bit", play: onFiles((*player).damageFiles),
 			situations: []variant{
 				{steps: "flip-bit owner *.log --message a"},
+				{
+					steps: "produce t d --key j; sleep 4s; produce t e --key j; sleep 4s; " +
+						"flip-bit owner *.log --message d; flip-bit other *.log --message d",
+					needs: threeCopies,
+				},
 				{steps: "stop owner; flip-bit owner *.log --message a; restart", needs: oneCopy},
 				{steps: "stop owner; flip-bit owner *.log --message b; restart", needs: oneCopy},
 				{
@@ -482,6 +487,11 @@ type Exclusion struct {
 func Exclusions() []Exclusion { return exclusions }
 
 var exclusions = []Exclusion{
+	{
+		[]string{"frozen and cut off", "hung followers"},
+		"a topic with one copy has no leader",
+		func(p *plan) bool { return !p.hasReplicas() },
+	},
 	{
 		[]string{
 			"rolling restart", "majority down", "isolate", "split", "one link", "one way", "flap",

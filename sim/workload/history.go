@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"time"
 
 	"narad/engine"
@@ -63,7 +64,7 @@ func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
 	if r.plan.Cluster == nil || len(r.recorders) == 0 {
 		h := &recorder{run: r}
 		h.pauses = &check.Pauses{Messages: r.messages, Metadata: h.metadata}
-		h.Nodes = 1
+		h.Nodes, h.Complete = 1, true
 		if r.plan.Cluster != nil {
 			h.Nodes = r.plan.Machines
 		}
@@ -231,7 +232,8 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 		Name: t.Name, Kind: history.Plain, Replicas: max(int(t.Replicas), 1), Partitions: int(t.Partitions),
 		Visibility: time.Duration(t.VisibilityMs) * ms, Retention: time.Duration(t.RetentionMs) * ms,
 		MaxDeliveries: int(t.MaxDeliveries), DeadLetterTopic: t.DeadLetterTopic, Parent: s.Parent(t.Name),
-		AckSpan: int(t.MaxInFlight) + int(t.MaxAckedAhead),
+		AckSpan: int(t.MaxInFlight) + int(t.MaxAckedAhead), Paused: t.DeliveryPaused,
+		MaxInFlight: int(t.MaxInFlight), MaxAckedAhead: int(t.MaxAckedAhead),
 		MaxSize: t.MaxSizeBytes, DeleteAcked: t.DeleteAcked, Expire: t.Tracked && t.Expires(),
 		Limits: history.Limits{
 			Concurrency: int(t.Concurrency), Rate: perSecond(t.Rate), Burst: time.Duration(t.BurstMs) * ms,
@@ -327,12 +329,28 @@ func (r *run) checkHistories() error {
 		r.promises.Add(v.Tally)
 		r.verdict.Checked += v.Linearizable
 		r.verdict.Unknown += v.Undecided
-		if len(v.Violations) > 0 {
-			first := v.Violations[0]
-			return model.Violate(first.Rule, "%s\n%s%s", first.Text, first.Story(), first.Hint)
+		for _, broken := range v.Violations {
+			if err := violationOf(broken); !r.w.Tolerates(err) {
+				return err
+			}
 		}
 	}
 	return nil
+}
+
+func violationOf(v *history.Violation) error {
+	subject := model.Subject{Node: v.Failed.Node}
+	if v.Partition >= 0 {
+		subject.Key, subject.Offsets = engine.Key{Topic: v.Topic, Partition: int32(v.Partition)}, []int64{v.Offset}
+	}
+	for _, call := range v.Calls {
+		if id, err := strconv.Atoi(call.Message); err == nil && !slices.Contains(subject.Messages, id) {
+			subject.Messages = append(subject.Messages, id)
+		}
+	}
+	return &model.Violation{
+		Invariant: v.Rule, Check: v.Check, Subject: subject, Detail: v.Text + "\n" + v.Story() + v.Hint,
+	}
 }
 
 func (h *recorder) isReplicated(topic string) bool {

@@ -1,12 +1,16 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
+	"narad/cluster"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/inflight"
@@ -46,6 +50,7 @@ func (h *recorder) end(index int, err error) {
 	c := &h.Calls[index]
 	c.End, c.Outcome = h.now(), outcomeOf(err)
 	c.TopicFull = c.Op == history.Produce && errors.Is(err, engine.ErrTopicFull)
+	c.Unavailable = c.Op == history.Produce && isAny(err, serverErrors)
 	// A produce that meets a shutdown may have reached the WAL.
 	if c.Op == history.Produce && errors.Is(err, engine.ErrClosed) {
 		c.Outcome = history.Unknown
@@ -58,6 +63,12 @@ var refusals = []error{
 	engine.ErrNotTracked, engine.ErrNoDeadLetterTopic, engine.ErrUnavailable, engine.ErrClosed,
 	private.ErrReceiptExpired, private.ErrNotOpen, private.ErrLeased, private.ErrWrongState,
 	engine.ErrTopicFull,
+}
+
+// serverErrors are those for which a client is not to blame.
+var serverErrors = []error{
+	engine.ErrUnavailable, engine.ErrDiskFull, engine.ErrProduceFailed, engine.ErrOutcomeUnknown,
+	private.ErrOwnerSilent,
 }
 
 func outcomeOf(err error) history.Outcome {
@@ -166,66 +177,149 @@ func (q recordedQueue) produce(topic string, messages []engine.Message, do func(
 		}
 		q.node.begin(c)
 	}
+	isMember := q.node.hasJoined()
 	err := do()
 
 	if served != q.incarnationOf(topic) {
 		served = ""
 	}
 	for i := first; i < first+len(messages); i++ {
-		if h.end(i, err); h.Calls[i].Incarnation == "" {
-			h.Calls[i].Incarnation = h.incarnation(served)
-		}
+		h.end(i, err)
+		c := &h.Calls[i]
+		c.Incarnation = cmp.Or(c.Incarnation, h.incarnation(served))
+		c.Unavailable = c.Unavailable && isMember
 	}
 	h.look()
 	return err
 }
 
-func (q recordedQueue) Consume(r *private.ConsumeRequest) (d *engine.Delivery, err error) {
-	received := q.consuming(r)
-	if d, err = q.queue.Consume(r); err == nil {
-		received(d)
-	}
-	return d, err
+func (q recordedQueue) Consume(r *private.ConsumeRequest) (*engine.Delivery, error) {
+	ds, err := q.consume(r, nil, func() ([]*engine.Delivery, error) {
+		d, err := q.queue.Consume(r)
+		return []*engine.Delivery{d}, err
+	})
+	return ds[0], err
 }
 
 func (q recordedQueue) ConsumeBatch(
 	r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool,
-) (ds []*engine.Delivery, err error) {
-	received := q.consuming(r)
-	if ds, err = q.queue.ConsumeBatch(r, count, fit); err == nil {
-		received(ds...)
-	}
-	return ds, err
+) ([]*engine.Delivery, error) {
+	return q.consume(r, nil, func() ([]*engine.Delivery, error) { return q.queue.ConsumeBatch(r, count, fit) })
 }
 
-// consuming begins a consume, and returns the function that records its messages.
-func (q recordedQueue) consuming(r *private.ConsumeRequest) (received func(...*engine.Delivery)) {
-	h := q.node.history
+func (q recordedQueue) ConsumeTopics(
+	r *private.ConsumeRequest, sources []cluster.Source, count int, fit func(*engine.Delivery) bool,
+) ([]*engine.Delivery, error) {
+	return q.consume(r, sources, func() ([]*engine.Delivery, error) {
+		return q.queue.ConsumeTopics(r, sources, count, fit)
+	})
+}
+
+// consume records a consume of r's topic, or else of the sources.
+func (q recordedQueue) consume(
+	r *private.ConsumeRequest, sources []cluster.Source, do func() ([]*engine.Delivery, error),
+) ([]*engine.Delivery, error) {
+	n, h := q.node, q.node.history
 	h.look()
-	start := h.now()
-	return func(ds ...*engine.Delivery) {
-		h.look()
-		batch := h.nextBatch(len(ds))
-		for _, d := range ds {
-			c := history.Call{
-				Op: history.Deliver, Outcome: history.OK, Start: start, End: h.now(), Node: q.node.name,
-				Topic: d.Topic, Message: messageName(d.Payload), Key: string(d.Key), ID: d.ID,
-				Content: digest(d.Payload), Headers: headersDigest(d.Headers, d.Attributes), Batch: batch,
-				Partition: int(d.Partition), Offset: d.Offset, Handle: nameOfHandle(d.Handle),
-				Count: d.DeliveryCount, Visibility: r.Visibility, Embedded: !r.Tentative,
-			}
-			if d.Durable != nil {
-				c.Incarnation = h.incarnation(d.Durable.Receipt.Incarnation)
-				c.FirstReceived = d.Durable.FirstReceived.UnixMilli()
-			}
+	asked := history.Call{Op: history.Consume, Start: h.now(), Node: n.name, Embedded: !r.Tentative}
+	if asked.Pinned = r.Partition.Pinned(); asked.Pinned {
+		asked.Partition = int(r.Partition.Index())
+	}
+	if sources == nil {
+		sources = []cluster.Source{{Topic: r.Topic, Visibility: r.Visibility}}
+	}
+	calls := make([]history.Call, len(sources))
+	for i, s := range sources {
+		calls[i] = asked
+		calls[i].Topic, calls[i].Visibility = s.Topic, s.Visibility
+	}
+	if n.consuming == nil {
+		n.consuming = map[*private.ConsumeRequest][]history.Call{}
+	}
+	n.consuming[r] = calls
+	isMember := n.hasJoined()
+	ds, err := do()
+	delete(n.consuming, r)
+
+	h.look()
+	hasWaited := isMember && !r.Continues && h.now()-asked.Start > history.ServedWithin &&
+		(err == nil || errors.Is(err, engine.ErrEmpty))
+	for i, c := range calls {
+		if hasWaited && sources[i].Err == nil && !h.mayStopReading(c.Topic) {
+			c.End, c.Outcome = h.now(), history.OK
 			h.Calls = append(h.Calls, c)
+		}
+	}
+	if err != nil {
+		return ds, err
+	}
+	for run := range cluster.TopicRuns(ds) {
+		c := calls[slices.IndexFunc(calls, func(c history.Call) bool { return c.Topic == run[0].Topic })]
+		h.delivered(c, run)
+	}
+	return ds, nil
+}
+
+// hasJoined reports whether n is a single node, or a member that is ready for clients. A node that
+// has never been ready, or has left, has no fault that would say so.
+func (n *node) hasJoined() bool {
+	return n.history.Nodes == 1 || !n.gone && n.member != nil && n.member.Ready() == nil
+}
+
+// mayStopReading reports whether a run has scaled down how far a topic's partitions look ahead, so
+// that the history cannot tell which of its messages are within reach (ORD-15, LIM-04).
+func (h *recorder) mayStopReading(topic string) bool {
+	t, _ := h.state.Topic(topic)
+	return h.run.plan.LimitDivisor > 0 && (t.Ordered || t.Fair)
+}
+
+// delivered records the messages that a consume has got from one topic.
+func (h *recorder) delivered(consume history.Call, ds []*engine.Delivery) {
+	batch := h.nextBatch(len(ds))
+	for _, d := range ds {
+		c := history.Call{
+			Op: history.Deliver, Outcome: history.OK, Start: consume.Start, End: h.now(), Node: consume.Node,
+			Topic: d.Topic, Message: messageName(d.Payload), Key: string(d.Key), ID: d.ID,
+			Content: digest(d.Payload), Headers: headersDigest(d.Headers, d.Attributes), Batch: batch,
+			Partition: int(d.Partition), Offset: d.Offset, Handle: nameOfHandle(d.Handle),
+			Count: d.DeliveryCount, Visibility: consume.Visibility, Embedded: consume.Embedded,
+		}
+		if d.Durable != nil {
+			c.Incarnation = h.incarnation(d.Durable.Receipt.Incarnation)
+			c.FirstReceived = d.Durable.FirstReceived.UnixMilli()
+		}
+		h.Calls = append(h.Calls, c)
+	}
+}
+
+// unsent turns deliveries into consumes without an outcome, because the server could not send them
+// to the client. It changes the last entries, so call it immediately after their consume.
+func (h *recorder) unsent(ds []*engine.Delivery) {
+	for i := len(h.Calls) - len(ds); i < len(h.Calls); i++ {
+		d := &h.Calls[i]
+		*d = history.Call{
+			Op: history.Consume, Outcome: history.Unknown, Start: d.End, End: d.End, Node: d.Node,
+			Topic: d.Topic, Visibility: d.Visibility, Embedded: d.Embedded,
 		}
 	}
 }
 
-// unsent removes deliveries from the history, because the server could not send them to the client.
-// It removes the last entries, so call it immediately after their consume.
-func (h *recorder) unsent(ds []*engine.Delivery) { h.Calls = h.Calls[:len(h.Calls)-len(ds)] }
+// loseConsumes records the consumes that end with n's process. Leases on a single node end with it
+// too, unless they are durable.
+func (n *node) loseConsumes() {
+	h := n.history
+	var lost []history.Call
+	for _, calls := range n.consuming { // order-free: they are sorted below
+		for _, c := range calls {
+			if kind := h.current[c.Topic].Kind; h.Nodes > 1 && kind != "" || kind == history.DurableLeases || kind == history.Ordered {
+				c.Start, c.End, c.Outcome, c.Pinned, c.Partition = h.now(), h.now(), history.Unknown, false, 0
+				lost = append(lost, c)
+			}
+		}
+	}
+	slices.SortFunc(lost, func(a, b history.Call) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
+	h.Calls, n.consuming = append(h.Calls, lost...), nil
+}
 
 // settleOpsInHistory has the operations on a lease that a client can ask for.
 var settleOpsInHistory = map[private.AckOp]history.Op{
@@ -257,9 +351,15 @@ func (q recordedQueue) settle(
 		c.Handle = nameOfHandle(handle)
 		q.node.begin(c)
 	}
+	acked := func() {}
+	if op == history.Ack && len(handles) > 0 {
+		acked = h.watchCommits(topic, handles[0].Partition)
+	}
 	errs := do()
 	for i, err := range errs {
-		h.end(first+i, err)
+		if h.end(first+i, err); i == 0 && err == nil {
+			acked()
+		}
 	}
 	h.look()
 	return errs

@@ -4,12 +4,13 @@ import (
 	"slices"
 	"time"
 
-	"narad/cluster/group"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/private"
 	"narad/env"
 	"narad/sim"
 	"narad/sim/history"
+	"narad/wal"
 )
 
 // This file records faults in the history, from which package history derives its waivers. A fault
@@ -29,7 +30,7 @@ var noPartitions = []history.Partition{}
 
 // faultLog is what a recorder remembers in order to extend and to end its faults.
 type faultLog struct {
-	cuts     map[[2]string]int // the index in History.Faults of each cut link
+	cuts     map[[2]string]int // the index in History.Faults of the latest cut of each link
 	promoted map[promotion]bool
 }
 
@@ -48,6 +49,8 @@ type nodeLog struct {
 	openedAt time.Duration       // when its process began to serve
 	// callFailedAt is when its last file call failed, and pausedUntil when its last pause ends.
 	callFailedAt, pausedUntil time.Duration
+	// frozenUntil is the end of its last pause that puts a leadership in doubt.
+	frozenUntil time.Duration
 	// flakyFrom and flakyUntil span its last run of delayed packets and broken sessions.
 	flakyFrom, flakyUntil time.Duration
 	// unsyncedCrashes has the process crashes that may have left writes in the page cache which
@@ -60,12 +63,17 @@ type nodeLog struct {
 	openFaults map[openFault]int
 	// outages has each time from the end of a process until the next one served.
 	outages []outage
+	// metadataStall is the index of the Outage during which its metadata lags, or 0.
+	metadataStall int
+	commits       map[int]*commitWatch                       // of the groups that it leads
+	consuming     map[*private.ConsumeRequest][]history.Call // the consumes under way
 }
 
 // openFault is the reason for a fault whose end is not known yet.
 type openFault struct {
 	what   openFaultKind
 	number int // of the group, or of the damage
+	key    engine.Key
 }
 
 type openFaultKind int
@@ -76,6 +84,10 @@ const (
 	diskLatched                    // a failed directory sync keeps the node from creating files
 	writingToDamaged               // the node appends to a damaged file of acks
 	stillLeading                   // the node still leads a group that has a newer leader
+	walFailed                      // the node accepts no produces
+	moving                         // a partition with one copy is frozen or sealed
+	down                           // from the end of a process until the first event of the next
+	starting                       // from the end of a process until the next one serves
 )
 
 // outage is a time in which a node has served nobody.
@@ -124,6 +136,13 @@ func (n *node) endFault(reason openFault) {
 	}
 }
 
+// recordOutage records a fault of n that the kernel does not see, and that undoes nothing.
+func (n *node) recordOutage() (end func()) {
+	h := n.history
+	i := h.add(history.Outage, n.name, history.Never, noPartitions)
+	return func() { h.Faults[i].End = h.now() }
+}
+
 // retryWithin is how soon a node repeats a write or a sync that has failed: at the first tick after
 // its longest backoff.
 const retryWithin = 1200 * time.Millisecond
@@ -150,6 +169,14 @@ func (r *run) seeIncident(i sim.Incident) {
 		n.extend(history.Stall, from, max(now, n.pausedUntil)+retryWithin)
 	case sim.MachinePaused:
 		h.add(history.Pause, n.name, i.For, noPartitions)
+		if i.For > frozenLeaderTime {
+			n.frozenUntil = now + i.For
+			for _, g := range r.leading[n] {
+				if index, isDeposed := n.openFaults[openFault{what: stillLeading, number: g}]; isDeposed {
+					h.Faults[index].End = min(h.Faults[index].End, now)
+				}
+			}
+		}
 		// If the pause begins during a failing call, the process starts its backoff only when it
 		// resumes.
 		if n.pausedUntil = now + i.For; n.callFailedAt == now {
@@ -166,24 +193,33 @@ func (r *run) seeIncident(i sim.Incident) {
 		}
 		n.flakyUntil = max(n.flakyUntil, now+i.For)
 	case sim.LinkCut:
-		if _, isCut := h.cuts[link]; !isCut {
+		if index, found := h.cuts[link]; !found || h.Faults[index].End != history.Never {
 			if h.cuts == nil {
 				h.cuts = map[[2]string]int{}
 			}
 			h.cuts[link] = h.add(history.Cut, n.name, history.Never, noPartitions)
 		}
 	case sim.LinkReopened:
-		if index, isCut := h.cuts[link]; isCut {
-			h.Faults[index].End = now
-			delete(h.cuts, link)
+		if index, found := h.cuts[link]; found {
+			h.Faults[index].End = min(h.Faults[index].End, now)
 		}
+	case sim.MetadataStalled:
+		if n.metadataStall > 0 {
+			h.Faults[n.metadataStall].End = min(h.Faults[n.metadataStall].End, now)
+		}
+		n.metadataStall = h.add(history.Outage, n.name, i.For, noPartitions)
 	}
 }
 
 // recordEvent takes each event of n's engine.
 func (n *node) recordEvent(v engine.Event) {
 	h := n.history
+	n.endFault(openFault{what: down})
 	switch v := v.(type) {
+	case event.WAL:
+		if _, failed := v.Event.(wal.Failed); failed {
+			n.beginFault(openFault{what: walFailed}, history.Outage, noPartitions)
+		}
 	case event.LeaseTableOpened:
 		if p := partitionOf(v.Key); !slices.Contains(n.served, p) && !h.isReplicated(v.Key.Topic) {
 			n.served = append(n.served, p)
@@ -192,7 +228,13 @@ func (n *node) recordEvent(v engine.Event) {
 		if v.To == event.Sealed {
 			n.recordMove(v.Key)
 		}
+		if reason := (openFault{what: moving, key: v.Key}); v.To != event.Frozen && v.To != event.Sealed {
+			n.endFault(reason)
+		} else if !h.isReplicated(v.Key.Topic) {
+			n.beginFault(reason, history.Outage, noPartitions)
+		}
 	case event.PartitionLeft:
+		n.endFault(openFault{what: moving, key: v.Key})
 		n.recordMove(v.Key)
 		n.served = slices.DeleteFunc(n.served, func(p history.Partition) bool { return p == partitionOf(v.Key) })
 	case event.PartitionArrived:
@@ -206,12 +248,14 @@ func (n *node) recordEvent(v engine.Event) {
 			h.add(history.Promotion, n.name, 0, []history.Partition{partitionOf(v.Key)})
 		}
 	case event.DiskFull:
-		// A single node that is only low on space still stores acks and leases, and any write that
-		// fails is recorded as an incident. So no fault is needed there. But a cluster member also
-		// refuses its peers' requests, which is a stall.
+		// A single node that is only low on space refuses produces, but still stores acks and leases,
+		// and any write that fails is recorded as an incident. A cluster member also refuses its
+		// peers' requests, which is a stall.
+		kind := history.Outage
 		if n.run.cluster != nil {
-			n.beginFault(openFault{what: diskFull}, history.Stall, noPartitions)
+			kind = history.Stall
 		}
+		n.beginFault(openFault{what: diskFull}, kind, noPartitions)
 	case event.DiskHasRoom:
 		n.endFault(openFault{what: diskFull})
 	case event.DirSyncFailed:
@@ -232,6 +276,8 @@ func (n *node) recordMove(key engine.Key) {
 // recordStart is called when n's process begins to serve.
 func (n *node) recordStart() {
 	n.openedAt = n.history.now()
+	n.endFault(openFault{what: down})
+	n.endFault(openFault{what: starting})
 	if last := len(n.outages) - 1; last >= 0 {
 		n.outages[last].until = min(n.outages[last].until, n.openedAt)
 	}
@@ -260,6 +306,9 @@ func (n *node) recordCrash(kind sim.CrashKind) {
 	h := n.history
 	// A node that has left the cluster has handed everything over.
 	if n.gone {
+		for reason := range n.openFaults { // order-free: each ends now
+			n.endFault(reason)
+		}
 		return
 	}
 	hit := append(noPartitions, n.served...)
@@ -311,6 +360,9 @@ func (n *node) recordExit() {
 	for reason := range n.openFaults { // order-free: each ends now
 		n.endFault(reason)
 	}
+	n.loseConsumes()
+	n.beginFault(openFault{what: down}, history.Outage, append(noPartitions, n.served...))
+	n.beginFault(openFault{what: starting}, history.Outage, noPartitions)
 	n.served = nil
 	if last := len(n.outages) - 1; last < 0 || n.outages[last].until != history.Never {
 		n.outages = append(n.outages, outage{h.now(), history.Never})
@@ -326,197 +378,6 @@ func (n *node) stalledSince(since time.Duration) (total time.Duration) {
 		}
 	}
 	return total
-}
-
-// partitionsOf returns the partitions of a group. Here, as in their events, groups count from 0.
-// The metadata counts them from 1.
-func (h *recorder) partitionsOf(group int) []history.Partition {
-	hit, state := noPartitions, h.metadata()
-	for _, topic := range state.TopicNames() {
-		for index, a := range state.Placement(topic).All() {
-			if a.Group == group+1 {
-				hit = append(hit, history.Partition{Topic: topic, Index: int(index)})
-			}
-		}
-	}
-	return hit
-}
-
-// The guarantees let a leader go on serving for this long without a majority: if it is cut off, and
-// if its disk or process is stalled.
-const (
-	cutOffLeaderTime  = 2 * time.Second
-	stalledLeaderTime = 6 * time.Second
-)
-
-// recordGroup takes each event of n's groups, before run.leading is updated.
-func (n *node) recordGroup(v group.Event) {
-	switch v.Kind {
-	case group.Leading:
-		for _, old := range n.history.nodes {
-			if old != n && slices.Contains(n.run.leading[old], v.Group) {
-				old.recordDeposed(v.Group)
-			}
-		}
-	case group.SteppedDown:
-		n.recordStepDown(v.Group)
-	}
-}
-
-// recordDeposed is called when another node begins to lead a group that n still believes it leads.
-// The change of leader lasts until n steps down, but no longer than the guarantees allow.
-func (n *node) recordDeposed(group int) {
-	reason := openFault{stillLeading, group}
-	if _, found := n.openFaults[reason]; found {
-		return
-	}
-	i := n.recordLeaderChange(group)
-	h, f := n.history, &n.history.Faults[i]
-	if h.blockedSince(n) < h.now() || n.flakySince() < h.now() {
-		f.End += stalledLeaderTime
-	} else {
-		const tick = 100 * time.Millisecond // at which a leader checks its quorum
-		f.End = max(f.End, h.unreachableSince(n)+cutOffLeaderTime+tick)
-	}
-	if n.openFaults == nil {
-		n.openFaults = map[openFault]int{}
-	}
-	n.openFaults[reason] = i
-}
-
-func (n *node) recordStepDown(group int) {
-	if _, deposed := n.openFaults[openFault{stillLeading, group}]; deposed {
-		n.endFault(openFault{stillLeading, group})
-	} else {
-		n.recordLeaderChange(group)
-	}
-}
-
-// recordLeaderChange records that n loses a group now, and returns the fault's index. A failover
-// may undo recent acks, so the change counts as one only if some fault can have caused it.
-// Otherwise it is recorded as a graceful handover, which may undo nothing, even if the node did
-// fail over. A leader that loses its group for no reason thus gets no waiver.
-func (n *node) recordLeaderChange(group int) int {
-	if h := n.history; !h.wasTroubled(group, n) {
-		return h.add(history.Move, n.name, 0, h.partitionsOf(group))
-	}
-	return n.recordFailover(group)
-}
-
-// recordFailover records a failover that ends now. It began at the earliest time at which n may
-// have stopped committing, because any ack since then may be lost. That is when n was blocked, a
-// replica became unreachable, all followers were blocked, or flaky links had cut n off from all of
-// them.
-func (n *node) recordFailover(group int) int {
-	h := n.history
-	start := h.blockedSince(n)
-	var allBlocked time.Duration // since when no follower has been able to store anything
-	// A flaky link counts only from the time at which n had a good link to no follower.
-	anyFlaky, allOutOfTouch := h.now(), time.Duration(0)
-	for _, replica := range h.replicasOf(group, n) {
-		start = min(start, max(h.unreachableSince(replica), h.now()-cutOffLeaderTime))
-		anyFlaky = min(anyFlaky, replica.flakySince())
-		if replica != n {
-			allOutOfTouch = max(allOutOfTouch, min(n.flakySince(), replica.flakySince(), h.unreachableSince(replica)))
-			since := h.blockedSince(replica)
-			if !replica.inService() {
-				since = h.unreachableSince(replica)
-			}
-			allBlocked = max(allBlocked, since)
-		}
-	}
-	if allBlocked > 0 { // the group has followers
-		start = min(start, allBlocked)
-	}
-	start = min(start, max(anyFlaky, allOutOfTouch))
-	i := h.add(history.Failover, n.name, 0, h.partitionsOf(group))
-	h.Faults[i].Start = start
-	return i
-}
-
-// flakySince returns when n's links began to delay packets or break sessions, if they have done so
-// within electionLag. Otherwise it returns the current time. Such links can pass an occasional
-// heartbeat but no log entry, so a leader steps down only as late as with a stalled disk.
-func (n *node) flakySince() time.Duration {
-	h := n.history
-	if n.flakyUntil == 0 || n.flakyUntil < h.now()-electionLag {
-		return h.now()
-	}
-	return max(n.flakyFrom, h.now()-stalledLeaderTime)
-}
-
-// electionLag is how long after the end of a fault a leader may still lose its group because of it.
-const electionLag = cutOffLeaderTime + time.Second
-
-// blockedSince returns when n's latest run of stalls and pauses began, if it has lasted until
-// electionLag ago or later. Otherwise it returns the current time.
-func (h *recorder) blockedSince(n *node) time.Duration {
-	since, reach := h.now(), electionLag
-	for _, f := range slices.Backward(h.Faults) {
-		blocks := f.Kind == history.Stall || f.Kind == history.Pause
-		if f.Node == n.name && blocks && f.End-f.Start >= deposingDelay && f.End >= since-reach {
-			since, reach = min(since, f.Start), retryWithin
-		}
-	}
-	return since
-}
-
-// unreachableSince is like blockedSince, and also counts cuts and outages.
-func (h *recorder) unreachableSince(n *node) time.Duration {
-	since, lately := h.blockedSince(n), h.now()-electionLag
-	for _, f := range h.Faults {
-		cuts := f.Kind == history.Cut || f.Kind == history.Stop
-		if f.Node == n.name && cuts && f.End >= lately {
-			since = min(since, f.Start)
-		}
-	}
-	for _, o := range n.outages {
-		if o.until >= lately {
-			since = min(since, o.from)
-		}
-	}
-	return since
-}
-
-// replicasOf returns the leader of a group and the nodes that the metadata lists as its members.
-func (h *recorder) replicasOf(group int, leader *node) []*node {
-	var names []string
-	for _, seat := range h.metadata().Group(group + 1).Holders() {
-		names = append(names, seat.Member)
-	}
-	return slices.DeleteFunc(slices.Clone(h.nodes), func(n *node) bool {
-		return n != leader && !slices.Contains(names, n.name)
-	})
-}
-
-// deposingDelay is the shortest stall or delay of packets that can cost a leader its group.
-const deposingDelay = 200 * time.Millisecond
-
-// wasTroubled reports whether a recent fault may have kept the leader of a group from committing: a
-// fault of the leader, of the network, or of another replica.
-func (h *recorder) wasTroubled(group int, leader *node) bool {
-	replicas := h.replicasOf(group, leader)
-	for _, n := range replicas {
-		if n != leader && (!n.inService() || n.wasDown(h.now()-cutOffLeaderTime, h.now())) {
-			return true
-		}
-	}
-	since := h.now() - stalledLeaderTime - time.Second
-	return slices.ContainsFunc(h.Faults, func(f history.Fault) bool {
-		isStruck := func(n *node) bool { return f.Node == n.name || f.Node == "" }
-		if f.End < since || !slices.ContainsFunc(replicas, isStruck) {
-			return false
-		}
-		switch f.Kind {
-		case history.Stall:
-			return f.End-f.Start >= deposingDelay
-		case history.Pause:
-			return f.End-f.Start >= deposingDelay && f.End >= h.now()-electionLag
-		case history.Cut, history.Corrupt, history.Disaster:
-			return true
-		}
-		return false
-	})
 }
 
 func (n *node) wasDown(from, to time.Duration) bool {
@@ -538,7 +399,7 @@ func (h *recorder) hadOutage(from, to env.Instant) bool {
 	since, until := from.Sub(0)-restFor, to.Sub(0)
 	delays := func(f history.Fault) bool {
 		isBrief := f.Kind == history.Stall && f.End-f.Start < deposingDelay
-		return f.Kind != history.Clock && f.Kind != history.Move && !isBrief && f.Start <= until && since < f.End
+		return f.Kind != history.Clock && f.Kind != history.Move && f.Kind != history.Outage && !isBrief && f.Start <= until && since < f.End
 	}
 	return slices.ContainsFunc(h.Faults, delays) ||
 		slices.ContainsFunc(h.nodes, func(n *node) bool { return !n.gone && n.wasDown(since, until) })

@@ -30,8 +30,9 @@ import (
 //   - Damage to one of three copies excuses nothing (REP-02).
 //   - Damage to a topic's only copy excuses the loss of the messages whose bytes it has hit. If the
 //     node then refuses to serve the partition, the messages in it are excused too (INV-37).
-//   - Damage to a second copy, before the first is replaced, is beyond what replication promises.
-//     Deliveries must then only match what was produced.
+//   - Nor do corrupt records in several copies, as long as each can still be read in one.
+//   - Any other damage to a second copy, before the first is replaced, is beyond what replication
+//     promises. Deliveries must then only match what was produced.
 
 // damages is what a scenario has done to files.
 type damages struct {
@@ -61,6 +62,8 @@ type replicaDamage struct {
 	disk  *disk.Disk
 	boots int // the node's number of boots at the time
 	group int // or allGroups
+	// records has the messages that it has made unreadable, if it has harmed nothing but records.
+	records []int
 }
 
 // allGroups is not the number of any group.
@@ -137,7 +140,7 @@ func (p *player) noteDamage(t damage) {
 		}
 	default: // all topics share the file
 		n.mayRefuse = true
-		for _, topic := range p.referee.judge.Single {
+		for _, topic := range p.oneCopyTopics() {
 			p.noteOnlyCopy(t, topic)
 		}
 		if p.cluster != nil && !isUnder(t.path, "data/ingress") {
@@ -181,7 +184,6 @@ func (p *player) noteOnlyCopy(t damage, topic string) {
 	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{
 		topic: topic, path: t.path, node: n, at: p.w.Now(), evident: evident, fault: fault,
 	})
-	p.referee.judge.VolumeLost()
 }
 
 // span returns the bytes of a file that t changes.
@@ -323,11 +325,50 @@ func (p *player) noteReplicaDamage(t damage, group int) {
 	n := t.node
 	lostAnother := slices.ContainsFunc(p.lost, func(o *node) bool { return o != n })
 	refilling := lostAnother && (p.losing > 0 || p.cluster.replicas.incomplete() != "")
-	if refilling && p.hasGroups() || p.isDamagedElsewhere(n, group) {
+	p.replicas = append(p.replicas, replicaDamage{t, n.m.Disk(), n.boots, group, t.records()})
+	if refilling && p.hasGroups() || p.isDamagedElsewhere(n, group) && !p.isMendable(group) {
 		p.beyondReplication("a second copy was damaged before the first was replaced")
 	}
 	n.recordLoss(history.Corrupt, nil, noPartitions) // it may make the node give up its groups
-	p.replicas = append(p.replicas, replicaDamage{t, n.m.Disk(), n.boots, group})
+}
+
+// records returns the messages in the frames that t hits, if it corrupts a partition's log in place.
+func (t damage) records() []int {
+	if !isPartitionLog(t.path) || !slices.Contains([]string{"flip-bit", "bad-sector", "zero-sector"}, t.word) {
+		return nil
+	}
+	from, to := t.span()
+	ids, _ := messagesInLog(contents(t.node.m.Disk(), t.diskFile), from, to)
+	return ids
+}
+
+// isMendable reports whether the copies of a group have no other damage than corrupt records, each
+// of which some node can still read.
+func (p *player) isMendable(group int) bool {
+	all := slices.DeleteFunc(slices.Clone(p.replicas), func(t replicaDamage) bool { return !t.concerns(group) })
+	for _, t := range all {
+		if t.records == nil {
+			return false
+		}
+		for _, id := range t.records {
+			canRead := func(n *node) bool {
+				hasHit := func(other replicaDamage) bool { return other.node == n && slices.Contains(other.records, id) }
+				inLog := func(f diskFile) bool {
+					return path.Dir(f.path) == path.Dir(t.path) && isPartitionLog(f.path) &&
+						slices.Contains(payloadsIn(contents(n.m.Disk(), f)), id)
+				}
+				return !slices.ContainsFunc(all, hasHit) && slices.ContainsFunc(filesUnder(n.m.Disk(), "data/topics"), inLog)
+			}
+			if len(p.nodesThat(canRead)) == 0 {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func (t replicaDamage) concerns(group int) bool {
+	return t.group == group || t.group == allGroups || group == allGroups
 }
 
 func (p *player) hasGroups() bool { return len(p.cluster.quorum.State().Groups()) > 0 }
@@ -335,8 +376,7 @@ func (p *player) hasGroups() bool { return len(p.cluster.quorum.State().Groups()
 // isDamagedElsewhere reports whether a group may have a damaged copy on a node other than n.
 func (p *player) isDamagedElsewhere(n *node, group int) bool {
 	return slices.ContainsFunc(p.replicas, func(t replicaDamage) bool {
-		shared := t.group == group || t.group == allGroups || group == allGroups
-		return t.node != n && shared && p.hasGroups() && !p.isReplaced(t)
+		return t.node != n && t.concerns(group) && p.hasGroups() && !p.isReplaced(t)
 	})
 }
 
@@ -378,7 +418,7 @@ func (p *player) beyondReplication(why string) {
 	p.out.Unchecked = cmp.Or(p.out.Unchecked, why)
 	p.recorders[0].add(history.Disaster, "", history.Never, nil)
 	if p.referee != nil {
-		p.referee.judge.Single = append(p.referee.judge.Single, topicNames(p.plan.Topics)...)
+		p.referee.remote.Single = topicNames(p.plan.Topics)
 	}
 }
 

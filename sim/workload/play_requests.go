@@ -139,8 +139,6 @@ func (p *player) change(st *scenario.Step, n *node, op model.TopicOp) error {
 	case p.referee != nil:
 		if op == model.TopicCreate {
 			p.referee.creating(st.Topic)
-		} else {
-			p.referee.ending(st.Topic)
 		}
 		n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { _, _ = do(n.member) })
 	case p.cluster != nil:
@@ -173,9 +171,10 @@ func (p *player) create(st *scenario.Step, res *scenario.Result) {
 
 func (p *player) attach(st *scenario.Step, n *node) error {
 	attached := func() {}
-	if p.referee != nil {
-		attached = p.referee.attaching(st)
-	} else if !st.Remote {
+	switch {
+	case p.referee != nil && st.Remote:
+		attached = func() { p.referee.remote.Children[0].Attached = p.w.Now() }
+	case p.referee == nil && !st.Remote:
 		attached = p.children[st.Parent].Attaching(st.Topic)
 	}
 	err := p.request(st, n, "attach", changeTimeout, func(*engine.Internals) error {

@@ -351,6 +351,7 @@ func (f *clusterRun) strikeLeader(d time.Duration) {
 	spec := f.plan.Topics[0]
 	a := f.quorum.State().Placement(spec.Name).Of(int32(f.w.Choose(spec.Partitions)))
 	if n, _ := f.leader(a.Group); n != nil {
-		f.inflict(pick(f.w, "down", "isolate", "one way", "pause", "disk", "wipe"), n, d)
+		f.inflict(pick(f.w,
+			"down", "isolate", "one way", "pause", "disk", "wipe", "frozen and cut off", "hung followers"), n, d)
 	}
 }

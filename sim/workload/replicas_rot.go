@@ -159,8 +159,14 @@ func (r *replicasRun) damageEveryCopy() {
 	if wipes {
 		damaged = seats[:2]
 	}
+	// Two copies may also lose the same record, and must then get it from the third.
+	isShared := !finished && !wipes && r.w.Chance(1, 2)
 	for i, n := range damaged {
 		switch {
+		case isShared && i < 2:
+			r.flipFrameBeforeLast(n, first)
+		case isShared:
+			r.flipBit(n, neighbor, 3)
 		case finished:
 			r.flipLastRecord(n, neighbor)
 		case i == 0:
@@ -184,6 +190,20 @@ func (r *replicasRun) damageEveryCopy() {
 	r.awaitReady()
 	r.awaitComplete()
 	r.drain()
+}
+
+// flipFrameBeforeLast leaves a gap in a node's copy, whatever the other nodes have there.
+func (r *replicasRun) flipFrameBeforeLast(n *node, key engine.Key) {
+	frames, err := framesOf(n.m.Disk(), key)
+	r.verify(err)
+	if len(frames) < 2 {
+		return
+	}
+	f := frames[len(frames)-2]
+	isNearEarlier := func(c *corruption) bool { return c.mayBeOnlyCopy && c.overlaps(key, f.base, f.end()) }
+	if !slices.ContainsFunc(r.corrupt, isNearEarlier) {
+		r.flipBitIn(n, key, f)
+	}
 }
 
 // flipLastRecord corrupts the last frame of a node's copy, whatever the other nodes have there.
