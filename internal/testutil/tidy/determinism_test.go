@@ -69,7 +69,7 @@ var notSimulated = []string{
 	"server/broker/conns.go", "server/internal/httpfront/serve.go", "server/internal/httpfront/tls.go",
 	"server/internal/plainhttp", "internal/certs",
 	"server/broker/auth", "server/broker/auth/sigv4", "server/broker/schema", "server/declare",
-	"internal/textfile", "server/declare/terms",
+	"internal/textfile", "internal/phrase", "server/declare/terms",
 }
 
 // requestImports are allowed under server, whose handlers need their types. bannedNames has what
