@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
-	"net/url"
 	"slices"
 	"time"
 
@@ -23,13 +21,17 @@ func (a *app) childCommands() []*cobra.Command {
 	}
 }
 
-// childrenPath returns the route of a parent's children, or of one child, followed by verb.
-func childrenPath(parent, child, verb string) string {
-	path := "/v1/topics/" + url.PathEscape(parent) + "/children"
-	if child != "" {
-		path += "/" + url.PathEscape(child)
+// changeLink makes a change to the link between two topics, and prints the response.
+func (a *app) changeLink(parent, child string, change func(client.Link) (json.RawMessage, error)) error {
+	c, err := a.client()
+	if err != nil {
+		return err
 	}
-	return path + verb
+	response, err := change(c.Link(parent, child))
+	if err != nil {
+		return err
+	}
+	return a.printJSON(response)
 }
 
 func (a *app) attachCommand() *cobra.Command {
@@ -42,16 +44,18 @@ func (a *app) attachCommand() *cobra.Command {
 		Short: "Start copying a topic's messages to a child topic",
 		Args:  args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			body := map[string]any{"child": names[1]}
-			addGiven(body, cmd.Flags(), []flagField{
-				{"delay", "delay_ms", delay.Milliseconds()},
-				{"remote", "remote", remote},
-				{"remote-topic", "remote_topic", remoteTopic},
-				{"from", "from", from},
-				{"lanes", "lanes", lanes},
-				{"dry-run", "dry_run", dryRun},
+			f := cmd.Flags()
+			o := client.AttachOptions{
+				Delay:       delay,
+				Remote:      remote,
+				RemoteTopic: given(f, "remote-topic", remoteTopic),
+				From:        given(f, "from", from),
+				Lanes:       given(f, "lanes", lanes),
+				DryRun:      given(f, "dry-run", dryRun),
+			}
+			return a.changeLink(names[0], names[1], func(l client.Link) (json.RawMessage, error) {
+				return l.Attach(cmd.Context(), o)
 			})
-			return a.send(cmd.Context(), http.MethodPost, childrenPath(names[0], "", ""), nil, body)
 		},
 	}
 	f := cmd.Flags()
@@ -87,16 +91,9 @@ func (a *app) detachCommand() *cobra.Command {
 			return a.print("done\n")
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "detach even if the child lacks some messages, which it then never gets")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"detach even if the child lacks some messages, which it then never gets")
 	return cmd
-}
-
-// forced returns the query that passes a --force flag on to the server.
-func forced(force bool) url.Values {
-	if force {
-		return url.Values{"force": {"true"}}
-	}
-	return nil
 }
 
 func (a *app) childrenCommand() *cobra.Command {
@@ -111,16 +108,11 @@ func (a *app) childrenCommand() *cobra.Command {
 				return err
 			}
 			if asJSON || partitions {
-				query := url.Values{}
-				if partitions {
-					query.Set("partitions", "true")
-				}
-				var resp json.RawMessage
-				path := childrenPath(names[0], "", "")
-				if err := c.Call(cmd.Context(), http.MethodGet, path, query, nil, &resp); err != nil {
+				response, err := c.ChildrenJSON(cmd.Context(), names[0], partitions)
+				if err != nil {
 					return err
 				}
-				return a.printJSON(resp)
+				return a.printJSON(response)
 			}
 			k, err := c.Children(cmd.Context(), names[0])
 			if err != nil {
@@ -148,8 +140,7 @@ func (a *app) printChildren(children []client.Child) error {
 }
 
 func (a *app) skipCommand() *cobra.Command {
-	var partition int
-	var offset int64
+	var at client.Position
 	cmd := &cobra.Command{
 		Use:   "skip PARENT CHILD",
 		Short: "Skip the message that is blocking a remote child",
@@ -158,13 +149,13 @@ func (a *app) skipCommand() *cobra.Command {
 			if !cmd.Flags().Changed("partition") || !cmd.Flags().Changed("offset") {
 				return usagef("skip needs --partition and --offset")
 			}
-			body := map[string]any{"partition": partition, "offset": offset}
-			path := childrenPath(names[0], names[1], "/skip")
-			return a.send(cmd.Context(), http.MethodPost, path, nil, body)
+			return a.changeLink(names[0], names[1], func(l client.Link) (json.RawMessage, error) {
+				return l.Skip(cmd.Context(), at)
+			})
 		},
 	}
-	cmd.Flags().IntVar(&partition, "partition", 0, "partition of the message (required)")
-	cmd.Flags().Int64Var(&offset, "offset", 0, "offset of the message (required)")
+	cmd.Flags().IntVar(&at.Partition, "partition", 0, "partition of the message (required)")
+	cmd.Flags().Int64Var(&at.Offset, "offset", 0, "offset of the message (required)")
 	return cmd
 }
 
@@ -173,14 +164,6 @@ type childWait struct {
 	parent, child             string
 	lagZero, drained          bool
 	stable, timeout, interval time.Duration
-}
-
-// childState holds the fields of a child's status that childWait needs.
-type childState struct {
-	client.Child
-	Drained bool            `json:"source_drained"`
-	Paused  bool            `json:"paused"`
-	Blocked json.RawMessage `json:"blocked_at"`
 }
 
 // transientStates are the child states that can clear without operator action.
@@ -232,14 +215,15 @@ func (w childWait) run(ctx context.Context, c *client.Client) error {
 	began := time.Now()
 	var since time.Time // when the condition began to hold; zero while it does not
 	for {
-		s, err := w.poll(ctx, c)
+		s, err := c.Link(w.parent, w.child).Status(ctx)
 		switch {
 		case err != nil:
 			return err
 		case s.Paused:
 			return exitError{fmt.Errorf("%s is paused", w.child), exitUsage}
-		case len(s.Blocked) > 0 && string(s.Blocked) != "null":
-			return exitError{fmt.Errorf("%s is blocked: %s", w.child, s.Blocked), exitUsage}
+		case s.BlockedAt != nil:
+			return exitError{fmt.Errorf("%s is blocked at offset %d of partition %d: %s",
+				w.child, s.BlockedAt.Offset, s.BlockedAt.Partition, s.State), exitUsage}
 		case !slices.Contains(transientStates, s.State):
 			return exitError{fmt.Errorf("%s needs operator action: %s", w.child, s.State), exitUsage}
 		}
@@ -263,25 +247,9 @@ func (w childWait) run(ctx context.Context, c *client.Client) error {
 }
 
 // reached reports whether the condition that the flags chose holds.
-func (w childWait) reached(s childState) bool {
+func (w childWait) reached(s client.LinkStatus) bool {
 	if w.lagZero {
 		return s.LagComplete && s.Lag == 0
 	}
-	return s.Drained
-}
-
-func (w childWait) poll(ctx context.Context, c *client.Client) (childState, error) {
-	var resp struct {
-		Children []childState `json:"children"`
-	}
-	path := childrenPath(w.parent, "", "")
-	if err := c.Call(ctx, http.MethodGet, path, nil, nil, &resp); err != nil {
-		return childState{}, err
-	}
-	for _, s := range resp.Children {
-		if s.Name == w.child {
-			return s, nil
-		}
-	}
-	return childState{}, fmt.Errorf("%s is not a child of %s", w.child, w.parent)
+	return s.SourceDrained
 }

@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
-	"net/http"
+	"encoding/json"
+
+	"narad/client"
 
 	"github.com/spf13/cobra"
 )
@@ -20,9 +22,9 @@ With CHILD, pause only the copying from TOPIC to that child.`,
 		Args: args(1, 2, "a topic, or a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if len(names) == 2 {
-				body := map[string]any{"reason": reason}
-				path := childrenPath(names[0], names[1], "/pause")
-				return a.send(cmd.Context(), http.MethodPost, path, nil, body)
+				return a.changeLink(names[0], names[1], func(l client.Link) (json.RawMessage, error) {
+					return l.Pause(cmd.Context(), reason)
+				})
 			}
 			if cmd.Flags().Changed("reason") {
 				return usagef("--reason needs a parent and a child")
@@ -57,9 +59,9 @@ func (a *app) resumeCommand() *cobra.Command {
 		Args:  args(1, 2, "a topic, or a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if len(names) == 2 {
-				body := map[string]any{"accept_target": accept}
-				path := childrenPath(names[0], names[1], "/resume")
-				return a.send(cmd.Context(), http.MethodPost, path, nil, body)
+				return a.changeLink(names[0], names[1], func(l client.Link) (json.RawMessage, error) {
+					return l.Resume(cmd.Context(), accept)
+				})
 			}
 			if accept {
 				return usagef("--accept-target needs a parent and a child")

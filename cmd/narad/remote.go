@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"narad/internal/certs"
 	"narad/internal/metastore"
@@ -37,46 +38,52 @@ func (r *remoteFlags) add(cmd *cobra.Command) {
 	f.StringVar(&r.compression, "compression", "", "request compression: none or zstd")
 }
 
-// body builds the request body from the flags that were set.
-func (r *remoteFlags) body(a *app, cmd *cobra.Command) (map[string]any, error) {
-	body := map[string]any{}
-	f := cmd.Flags()
-	addGiven(body, f, []flagField{{"url", "url", r.url}, {"username", "username", r.username}})
+// remoteRequest adds or changes a remote. The server applies its own defaults to nil fields, or
+// keeps their values.
+type remoteRequest struct {
+	Name     string  `json:"name,omitempty"` // of a new remote
+	URL      *string `json:"url,omitempty"`
+	Username *string `json:"username,omitempty"`
+	Password *string `json:"password,omitempty"`
+	CAPEM    *string `json:"ca_pem,omitempty"`
+	Limits   struct {
+		MaxInFlight       *int    `json:"max_in_flight,omitempty"`
+		RequestTimeoutMs  *int64  `json:"request_timeout_ms,omitempty"`
+		IdleConnTimeoutMs *int64  `json:"idle_conn_timeout_ms,omitempty"`
+		ConnMaxAgeMs      *int64  `json:"conn_max_age_ms,omitempty"`
+		CheckIntervalMs   *int64  `json:"check_interval_ms,omitempty"`
+		Compression       *string `json:"compression,omitempty"`
+	} `json:"limits,omitzero"`
+}
+
+// request converts the flags that were set.
+func (r *remoteFlags) request(a *app, f *pflag.FlagSet) (req remoteRequest, err error) {
+	req.URL = given(f, "url", r.url)
+	req.Username = given(f, "username", r.username)
+	req.Limits.MaxInFlight = given(f, "max-in-flight", r.maxInFlight)
+	req.Limits.RequestTimeoutMs = given(f, "request-timeout", r.requestTimeout.Milliseconds())
+	req.Limits.IdleConnTimeoutMs = given(f, "idle-conn-timeout", r.idle.Milliseconds())
+	req.Limits.ConnMaxAgeMs = given(f, "conn-max-age", r.maxAge.Milliseconds())
+	req.Limits.CheckIntervalMs = given(f, "check-interval", r.check.Milliseconds())
+	req.Limits.Compression = given(f, "compression", r.compression)
 
 	switch {
 	case r.caFile != "" && r.noCA:
-		return nil, usagef("use --ca-file or --no-ca, not both")
+		return req, usagef("use --ca-file or --no-ca, not both")
 	case r.caFile != "":
 		pem, err := textfile.ReadFile(r.caFile, certs.MaxFileBytes)
 		if err != nil {
-			return nil, err
+			return req, err
 		}
-		body["ca_pem"] = string(pem)
+		req.CAPEM = new(string(pem))
 	case r.noCA:
-		body["ca_pem"] = ""
+		req.CAPEM = new("")
 	}
-
-	limits := map[string]any{}
-	addGiven(limits, f, []flagField{
-		{"max-in-flight", "max_in_flight", r.maxInFlight},
-		{"request-timeout", "request_timeout_ms", r.requestTimeout.Milliseconds()},
-		{"idle-conn-timeout", "idle_conn_timeout_ms", r.idle.Milliseconds()},
-		{"conn-max-age", "conn_max_age_ms", r.maxAge.Milliseconds()},
-		{"check-interval", "check_interval_ms", r.check.Milliseconds()},
-		{"compression", "compression", r.compression},
-	})
-	if len(limits) > 0 {
-		body["limits"] = limits
-	}
-
 	if r.passwordStdin {
-		password, err := a.readPassword()
-		if err != nil {
-			return nil, err
-		}
-		body["password"] = password
+		req.Password = new(string)
+		*req.Password, err = a.readPassword()
 	}
-	return body, nil
+	return req, err
 }
 
 func remotePath(name, verb string) string { return "/v1/remotes/" + url.PathEscape(name) + verb }
@@ -88,8 +95,8 @@ func (a *app) remoteCommand() *cobra.Command {
 }
 
 func (a *app) remoteAddCommand() *cobra.Command {
-	route := func(name string, body map[string]any) (method, path string) {
-		body["name"] = name
+	route := func(name string, req *remoteRequest) (method, path string) {
+		req.Name = name
 		return http.MethodPost, "/v1/remotes"
 	}
 	cmd := a.remoteChangeCommand("add NAME", "Add a remote", route)
@@ -107,7 +114,7 @@ func (a *app) remoteAddCommand() *cobra.Command {
 }
 
 func (a *app) remoteSetCommand() *cobra.Command {
-	route := func(name string, _ map[string]any) (method, path string) {
+	route := func(name string, _ *remoteRequest) (method, path string) {
 		return http.MethodPatch, remotePath(name, "")
 	}
 	return a.remoteChangeCommand("set NAME", "Change a remote's settings", route)
@@ -135,8 +142,11 @@ func (a *app) remoteRemoveCommand() *cobra.Command {
 		Short: "Remove a remote",
 		Args:  args(1, 1, "one name"),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			return a.send(cmd.Context(), http.MethodDelete, remotePath(names[0], ""), forced(force),
-				nil)
+			query := url.Values{}
+			if force {
+				query.Set("force", "true")
+			}
+			return a.send(cmd.Context(), http.MethodDelete, remotePath(names[0], ""), query, nil)
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "remove it even if it has attached children")
@@ -144,24 +154,20 @@ func (a *app) remoteRemoveCommand() *cobra.Command {
 }
 
 func (a *app) remoteTestCommand() *cobra.Command {
-	var topic, source string
+	var req struct {
+		Topic  string `json:"topic,omitempty"`
+		Source string `json:"source,omitempty"`
+	}
 	cmd := &cobra.Command{
 		Use:   "test NAME",
 		Short: "Test the connection to a remote",
 		Args:  args(1, 1, "one name"),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			body := map[string]any{}
-			if topic != "" {
-				body["topic"] = topic
-			}
-			if source != "" {
-				body["source"] = source
-			}
-			return a.send(cmd.Context(), http.MethodPost, remotePath(names[0], "/test"), nil, body)
+			return a.send(cmd.Context(), http.MethodPost, remotePath(names[0], "/test"), nil, req)
 		},
 	}
-	cmd.Flags().StringVar(&topic, "topic", "", "also check this topic on the remote")
-	cmd.Flags().StringVar(&source, "source", "", "local topic that would be copied")
+	cmd.Flags().StringVar(&req.Topic, "topic", "", "also check this topic on the remote")
+	cmd.Flags().StringVar(&req.Source, "source", "", "local topic that would be copied")
 	return cmd
 }
 
@@ -178,7 +184,7 @@ func (a *app) remoteReencryptCommand() *cobra.Command {
 
 // remoteChangeCommand returns a command that sends the remoteFlags to the given route.
 func (a *app) remoteChangeCommand(
-	use, short string, route func(name string, body map[string]any) (method, path string),
+	use, short string, route func(name string, req *remoteRequest) (method, path string),
 ) *cobra.Command {
 	var r remoteFlags
 	cmd := &cobra.Command{
@@ -191,12 +197,12 @@ func (a *app) remoteChangeCommand(
 			if err != nil {
 				return err
 			}
-			body, err := r.body(a, cmd)
+			req, err := r.request(a, cmd.Flags())
 			if err != nil {
 				return err
 			}
-			method, path := route(names[0], body)
-			return a.sendAs(cmd.Context(), l, method, path, nil, body)
+			method, path := route(names[0], &req)
+			return a.sendAs(cmd.Context(), l, method, path, nil, req)
 		},
 	}
 	r.add(cmd)

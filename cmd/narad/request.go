@@ -44,19 +44,3 @@ func given[T any](f *pflag.FlagSet, name string, value T) *T {
 	}
 	return nil
 }
-
-// flagField ties a flag and its value to a field of a request body.
-type flagField struct {
-	flag, name string
-	value      any
-}
-
-// addGiven adds the fields whose flags the user has set to body. Leaving out the others lets the
-// server apply its own defaults, or keep the current values.
-func addGiven(body map[string]any, f *pflag.FlagSet, fields []flagField) {
-	for _, field := range fields {
-		if f.Changed(field.flag) {
-			body[field.name] = field.value
-		}
-	}
-}
