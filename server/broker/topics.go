@@ -144,6 +144,30 @@ func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metasto
 	return parent, c.b.children.Attach(parent, child, delayMs, c.Guard)
 }
 
+// AlterAndAttach is [Call.AlterTopic] followed by [Call.AttachChild], which are two changes. A link
+// needs an answer from the parent's nodes, so it asks them before it changes anything.
+func (c *Call) AlterAndAttach(name string, change TopicChange, parent string, delayMs int64) error {
+	// A guard runs only once the nodes have answered. This one then stops the attach.
+	errAnswered := errors.New("answered")
+	err := c.Step(func() error {
+		c.change.guards = append(c.change.guards, func(*metastore.State) error { return errAnswered })
+		_, err := c.AttachChild(parent, name, delayMs)
+		return err
+	})
+	// The change may be what makes the link valid.
+	if !errors.Is(err, errAnswered) && !isClientFault(err) {
+		return err
+	}
+	err = c.Step(func() error {
+		_, err := c.AlterTopic(name, change)
+		return err
+	})
+	if err == nil {
+		_, err = c.AttachChild(parent, name, delayMs)
+	}
+	return err
+}
+
 // DetachChild removes the link to a local child. Like an attach, it needs the right to manage both
 // topics. Unless force is set, the child must have received all of its parent's messages.
 func (c *Call) DetachChild(parentName, child string, force bool) error {

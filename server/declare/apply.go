@@ -236,10 +236,10 @@ func (d *declaration) change(c *broker.Call, t *existing, differing []setting) e
 	r := requestFor(differing)
 	// Plan has counted the losses.
 	change := broker.TopicChange{Patch: r.TopicPatch, Schema: r.schema, Force: true}
-	if _, err := c.AlterTopic(d.name, change); err != nil || r.parent == "" {
-		return err
+	if r.parent != "" {
+		return c.AlterAndAttach(d.name, change, r.parent, r.delayMs)
 	}
-	_, err := c.AttachChild(r.parent, d.name, r.delayMs)
+	_, err := c.AlterTopic(d.name, change)
 	return err
 }
 
