@@ -99,6 +99,10 @@ func add[T any](to rows, key string, k kind[T], get func(*existing) T, set func(
 
 // rowOf returns the row of a topic's setting.
 func rowOf(s *metastore.Setting) row {
+	if s.Zero == metastore.ZeroDefault { // a topic would never match a file that says 0
+		s = new(*s)
+		s.Zero = ""
+	}
 	return func(n *yaml.Node) (setting, error) {
 		v, err := parseSetting(s, n)
 		if err != nil {

@@ -45,12 +45,7 @@ func parseSetting(s *metastore.Setting, n *yaml.Node) (any, error) {
 	case s.Unit == metastore.UnitDelays && text == "":
 		return nil, fmt.Errorf("%s must be a list of durations, such as [1s, 10s, 1m], or none", s.Flag)
 	}
-
-	v, err := terms.Parse(s, text)
-	if v == int64(0) && s.Zero == metastore.ZeroDefault { // servers' defaults may differ
-		return nil, fmt.Errorf("%s must be %s", s.Flag, terms.Spell(s.Range(), terms.Key))
-	}
-	return v, err
+	return terms.Parse(s, text)
 }
 
 // The kinds of the other values. Their errors continue a sentence that begins with the key.
