@@ -86,15 +86,11 @@ func (a *app) search(ctx context.Context, c *client.Client, s *search, visit fun
 	}()
 	progress := newProgress(a.stderr)
 	defer progress.clear()
-	for o := (client.PageOptions{}); ; {
+	for o := (client.PageOptions{Whole: s.whole}); ; {
 		o.Limit = min(s.limit-s.found, client.MaxPage)
 		page, err := c.ListMessages(ctx, s.topic, s.filter, o)
 		if ctx.Err() != nil {
 			return errInterrupted
-		}
-		if s.whole && !o.Whole && slices.ContainsFunc(page.Messages, isCut) {
-			o.Whole = true // only now, because an older node rejects it
-			continue
 		}
 		if len(page.Messages) > 0 {
 			progress.hide()
@@ -111,8 +107,6 @@ func (a *app) search(ctx context.Context, c *client.Client, s *search, visit fun
 		progress.set(int64(100*page.Progress), 100)
 	}
 }
-
-func isCut(m client.OpenMessage) bool { return len(m.Message.Payload) < m.PayloadBytes }
 
 func (a *app) messageListCommand() *cobra.Command {
 	var f filterFlags

@@ -217,12 +217,7 @@ func (s *subscription) handle(ctx context.Context, m *client.Message, isLast boo
 		err = s.awaitReader(ctx)
 	}
 	if err != nil {
-		giveBack := s.client.Release
-		// In a plain topic a nack has the same effect, and even an old server supports it.
-		if m.DeliveryCount == 0 {
-			giveBack = s.client.Nack
-		}
-		if failed := giveBack(context.Background(), s.topic, m.Handle); failed != nil {
+		if failed := s.client.Release(context.Background(), s.topic, m.Handle); failed != nil {
 			s.app.note("cannot release [p%d @%d]; it will be redelivered when its lease expires: %v",
 				m.Partition, m.Offset, failed)
 		}

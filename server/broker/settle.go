@@ -117,7 +117,6 @@ func (c *ackSender) OnLeave(fn func()) (stop func() bool) {
 // Detach implements cluster.Client.
 func (c *ackSender) Detach() { c.client.Detach() }
 
-// Older clients match these texts to tell a node from a proxy, so they must not change.
 var (
 	errAckUnknown = Errorf(CodeOwnerSilent,
 		"the partition owner did not answer; the ack may have been applied; retry")

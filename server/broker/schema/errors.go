@@ -44,8 +44,7 @@ func reject(reason Reason, format string, args ...any) *Error {
 	return &Error{Reason: reason, Text: cut(prefix + fmt.Sprintf(format, args...))}
 }
 
-// ErrBusy reports that no slot for an expensive check became free in time. Nothing was stored. Do
-// not change the text: older clients recognise it.
+// ErrBusy reports that no slot for an expensive check became free in time. Nothing was stored.
 var ErrBusy = &Error{Reason: ReasonBusy, Text: "schema: validation capacity busy, retry"}
 
 var errCanceled = reject(ReasonCanceled, "client disconnected during validation")

@@ -38,7 +38,7 @@ type (
 		Available uint64        `json:"disk_available,omitempty"`
 		Total     uint64        `json:"disk_total,omitempty"`
 		DataBytes int64         `json:"data_bytes,omitempty"`
-		Scrub     *scrubSummary `json:"scrub,omitempty"` // nil from an older release
+		Scrub     *scrubSummary `json:"scrub,omitempty"`
 		History   struct {
 			Accepted  series `json:"accepted"`
 			Delivered series `json:"delivered"`
