@@ -206,7 +206,7 @@ func (sh *Shared) Gate() *task.Gate                  { return sh.gate }
 func (sh *Shared) Group(number int) *replicaGroup    { return sh.group(number) }
 func (sh *Shared) Host() Host                        { return sh.host }
 func (sh *Shared) QueueStatesTable() *queueStates    { return &sh.queueStates }
-func (sh *Shared) Reads() *readTurns                 { return &sh.reads }
+func (sh *Shared) LargeReads() *env.Semaphore        { return sh.largeReads }
 func (sh *Shared) Survey() (survey, private.DiskPin) { return sh.survey() }
 func (sh *Shared) Trackers() *trackers               { return &sh.trackers }
 func (sh *Shared) WrittenOut(v committer.WrittenOut) { sh.writtenOut(v) }
@@ -236,9 +236,6 @@ func (q *queueState) Rouse()                 { q.rouse() }
 func (q *queueState) Table() *inflight.Table { return q.table }
 
 func (s *queueStates) Vacant() []base.Key { return s.vacant }
-
-func (r *readTurns) Next() *atomic.Uint32  { return &r.next }
-func (r *readTurns) Turns() [16]*env.Mutex { return r.turns }
 
 func (r *reclaimState) Flush() *flush      { return r.flush }
 func (r *reclaimState) Records() int64     { return r.records }

@@ -126,10 +126,10 @@ type Shared struct {
 	committer *committer.Committer
 	unclean   bool // the last shutdown was not graceful
 
-	bounds  *segment.FileShare
-	logDirs *openfiles.Dirs
-	cache   *segment.CacheShare // nil if each log has its own
-	reads   readTurns
+	bounds     *segment.FileShare
+	logDirs    *openfiles.Dirs
+	cache      *segment.CacheShare // nil if each log has its own
+	largeReads *env.Semaphore
 
 	queueStates queueStates
 	trackers    trackers
@@ -153,7 +153,7 @@ func NewShared(host Host, o Options) *Shared {
 	sh.trackers.init(sh)
 	sh.throttles = task.NewPool(o.Env, "throttle", maxThrottleRounds)
 	sh.alarms.init(o.Env)
-	sh.reads.init(o.Env)
+	sh.largeReads = o.Env.NewSemaphore(largeReaders)
 	return sh
 }
 

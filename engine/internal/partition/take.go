@@ -2,7 +2,6 @@ package partition
 
 import (
 	"errors"
-	"sync/atomic"
 
 	"narad/engine/event"
 	"narad/engine/private"
@@ -148,26 +147,14 @@ func (p *Partition) tryTake(
 // The size of a record is not known before it is read, and no memory budget covers the read buffer.
 // A thousand consumers could therefore each hold a megabyte at once. To prevent that, once a
 // partition has delivered a message of largeMessage bytes, its reads take one of largeReaders
-// locks, which the whole node shares.
+// permits, which the whole node shares.
 const (
 	largeMessage = 64 << 10
 	largeReaders = 16
 )
 
-// readTurns holds the locks that limit concurrent large reads. Readers pick them in rotation.
-type readTurns struct {
-	next  atomic.Uint32
-	turns [largeReaders]*env.Mutex
-}
-
-func (r *readTurns) init(sh *env.Env) {
-	for i := range r.turns {
-		r.turns[i] = sh.NewMutex()
-	}
-}
-
 // read returns a lease's record, or ErrLeaseExpired if the lease ends before the read starts. The
-// pump does not take a lock from readTurns: it reads only one message at a time, and waiting would
+// pump needs no permit: it reads only one message at a time, and waiting would
 // delay all topics.
 func (p *Partition) read(
 	log *segment.Log, lease inflight.Lease, via event.Handout,
@@ -175,9 +162,8 @@ func (p *Partition) read(
 	sh := p.shared
 	large := p.hasLarge.Load()
 	if large && via == event.HandoutScan {
-		turn := sh.reads.turns[sh.reads.next.Add(1)%largeReaders]
-		turn.Lock()
-		defer turn.Unlock()
+		sh.largeReads.Acquire()
+		defer sh.largeReads.Release()
 		if !p.StillLeased(lease) {
 			return rec, ErrLeaseExpired
 		}

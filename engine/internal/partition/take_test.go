@@ -52,14 +52,18 @@ func TestTakeRetriesAnExpiredLease(t *testing.T) {
 			l.into(0, make([]byte, partition.LargeMessage), []byte("a"))
 			require.NoError(t, l.ack(l.mustConsume("t")))
 			l.call(func(e *core) {
-				for i := range expiries {
-					turn := sharedOf(e).Reads().Turns()[(int(sharedOf(e).Reads().Next().Load())+1+i)%partition.LargeReaders]
-					turn.Lock()
-					envOf(e).Go("slow reader", func() {
-						envOf(e).Sleep(time.Duration(i+1) * 2 * time.Second)
-						turn.Unlock()
-					})
-				}
+				reads := sharedOf(e).LargeReads()
+				reads.SetLimit(1)
+				reads.Acquire()
+				envOf(e).Go("slow reader", func() {
+					for i := range expiries {
+						if i > 0 {
+							reads.Acquire() // ahead of the next attempt
+						}
+						envOf(e).Sleep(2 * time.Second)
+						reads.Release()
+					}
+				})
 				_, err := l.partition().Take(nil, new(partition.ScanClock), event.HandoutScan)
 				require.ErrorIs(t, err, want)
 			})
@@ -86,11 +90,7 @@ func TestOnlyScansForLargeMessagesTakeTurns(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(0))
 		l.into(0, []byte("a"), []byte("b"), make([]byte, partition.LargeMessage))
-		l.call(func(e *core) {
-			for _, turn := range sharedOf(e).Reads().Turns() {
-				turn.Lock()
-			}
-		})
+		l.call(func(e *core) { sharedOf(e).LargeReads().SetLimit(0) })
 		for range 3 {
 			l.mustConsume("t")
 		}
