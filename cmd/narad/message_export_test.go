@@ -22,6 +22,7 @@ import (
 
 	"narad/client"
 	"narad/cmd/narad/messagefile"
+	"narad/internal/record"
 	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
 )
@@ -135,6 +136,7 @@ func TestImportContinuesAfterEachBatch(t *testing.T) { // MSG-08
 	server, _ := servedThrough(t, func(w http.ResponseWriter, r *http.Request) bool {
 		refuses := strings.HasSuffix(r.URL.Path, "/produce/batch") && accepts.Add(-1) < 0
 		if refuses {
+			w.Header().Set("X-Narad-Error-Code", "forbidden")
 			http.Error(w, `{"error":"not now"}`, http.StatusForbidden)
 		}
 		return refuses
@@ -179,24 +181,32 @@ func TestImportSetsRejectedLinesAside(t *testing.T) { // MSG-08
 }
 
 // A batch that may be stored in part is not sent again while a partition is unavailable.
-func TestImportAwaitsAllPartitions(t *testing.T) { // MSG-08
-	var batches, outagePolls atomic.Int64
-	server, _ := servedThrough(t, func(w http.ResponseWriter, r *http.Request) bool {
-		switch {
-		case strings.HasSuffix(r.URL.Path, "/produce/batch") && outagePolls.Load() < 2:
-			batches.Add(1)
-			http.Error(w, `{"error":"part of the batch may be stored"}`, http.StatusBadGateway)
-		case r.Method == http.MethodGet && batches.Load() > 0 && outagePolls.Add(1) <= 2:
-			fmt.Fprint(w, `{"name":"jobs","partitions":1,"partition_stats":[{"status":"owner_unavailable"}]}`)
-		default:
-			return false
-		}
-		return true
-	})
-	require.Equal(t, exitOK, narad("", "topic", "add", "jobs", "--ordered", server).status)
-	r := narad(`{"key":"k","payload":1}`+"\n", "message", "import", "jobs", "--wait=10s", server)
-	require.Equal(t, exitOK, r.status, r.stderr)
-	require.EqualValues(t, 1, batches.Load())
+func TestImportAndSalvageAwaitAllPartitions(t *testing.T) { // MSG-08
+	v := volume{t, t.TempDir()}
+	v.write(jobsLog, record.AppendFrame(nil, 0, record.AppendRecord(nil, []byte("k"), 1, []byte("1"))))
+	for _, command := range [][]string{
+		{"message", "import", "jobs", "--wait=10s"},
+		{"salvage", v.path(""), "--to=jobs"},
+	} {
+		var batches, outagePolls atomic.Int64
+		server, c := servedThrough(t, func(w http.ResponseWriter, r *http.Request) bool {
+			switch {
+			case strings.HasSuffix(r.URL.Path, "/produce/batch") && outagePolls.Load() < 2:
+				batches.Add(1)
+				http.Error(w, `{"error":"part of the batch may be stored"}`, http.StatusBadGateway)
+			case r.Method == http.MethodGet && batches.Load() > 0 && outagePolls.Add(1) <= 2:
+				fmt.Fprint(w, `{"name":"jobs","partitions":1,"partition_stats":[{"status":"owner_unavailable"}]}`)
+			default:
+				return false
+			}
+			return true
+		})
+		require.Equal(t, exitOK, narad("", "topic", "add", "jobs", "--ordered", server).status)
+		r := narad(`{"key":"k","payload":1}`+"\n", append(command, server)...)
+		require.EqualValues(t, 1, batches.Load(), command)
+		require.Equal(t, exitOK, r.status, r.stderr)
+		awaitStored(t, c, "jobs", 1)
+	}
 }
 
 func TestDelayChildIsExportedWithItsPendingJobs(t *testing.T) { // MSG-07

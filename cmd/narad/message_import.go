@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -31,13 +30,6 @@ stores nothing. Input from a pipe is copied to a temporary file for that.
 Each message is stored at least once, in the order of the file. After an interruption, import the same
 file again. That continues where it stopped, and repeats at most one batch. A new export is another
 file, and an import that has finished is not remembered. See docs/reference/message-files.md.`
-
-// A batch ends at either limit. The bytes are those of the file, which has all of a message's
-// fields.
-const (
-	importBatchMessages = 1000
-	importBatchBytes    = 1 << 20
-)
 
 // importer is one run of "message import".
 type importer struct {
@@ -81,23 +73,10 @@ func (a *app) messageImportCommand() *cobra.Command {
 	return cmd
 }
 
-func (m *importer) run(ctx context.Context, topic string) error {
-	l, err := m.login()
-	if err != nil {
+func (m *importer) run(ctx context.Context, topic string) (err error) {
+	if m.target, err = m.openTarget(ctx, topic, m.wait); err != nil {
 		return err
 	}
-	c, err := m.clientWithAttempts(l, 1) // see store
-	if err != nil {
-		return err
-	}
-	err = m.retryOutage(ctx, m.wait, func() (err error) {
-		m.target, err = openTarget(ctx, c, topic)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-
 	input, err := m.openInput()
 	if err != nil {
 		return err
@@ -244,7 +223,7 @@ func (m *importer) newReader(in io.Reader) *messagefile.Reader {
 	return r
 }
 
-// produce sends one batch at a time, which keeps the order of each key.
+// produce stores the lines that no earlier run has stored.
 func (m *importer) produce(ctx context.Context, input io.Reader, checked checkedFile) error {
 	position := m.openPosition(checked.sum)
 	defer position.close()
@@ -265,53 +244,32 @@ func (m *importer) produce(ctx context.Context, input io.Reader, checked checked
 			_ = screen.check(ctx, line) // so that it knows the keys that have had a line set aside
 		}
 	}
-	var imported int
-	for position.stored < checked.messages {
-		lines, err := readBatch(r)
+	var imported, lastBatch int
+	rest := readLines(r, checked.messages-earlier)
+	err := inBatches(rest, func(lines []*messagefile.Line) error {
+		lastBatch = len(lines)
 		accepted, rejected := lines, []*messagefile.Line(nil)
 		if checked.rejected > 0 {
 			accepted, rejected = screen.split(ctx, lines)
 		}
-		if err == nil && len(accepted) > 0 {
-			err = m.store(ctx, accepted)
+		if err := m.storeBatch(ctx, m.target, m.wait, accepted); err != nil {
+			return err
 		}
-		if err == nil && len(rejected) > 0 {
-			err = m.setAside(rejected)
-		}
-		if err != nil {
-			return fmt.Errorf("stopped after %d of %d messages; %s: %w",
-				position.stored, checked.messages, nextRunText(position.err, len(lines)), err)
+		if err := m.setAside(rejected); err != nil {
+			return err
 		}
 		imported += len(accepted)
 		position.advance(len(lines))
 		progress.set(position.stored, checked.messages)
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("stopped after %d of %d messages; %s: %w",
+			position.stored, checked.messages, nextRunText(position.err, lastBatch), err)
 	}
 	progress.clear()
 	position.remove()
 	return m.print("imported %d messages to %s\n", imported, m.target.Name)
-}
-
-// store produces a batch, and waits out an outage.
-//
-// The partitions of a replicated or ordered topic succeed or fail separately. While one is
-// unavailable, each attempt would store another copy of the others' messages. So the client makes
-// no retries of its own, and a batch that may be stored is sent again only once all have recovered.
-func (m *importer) store(ctx context.Context, lines []*messagefile.Line) error {
-	t := m.target
-	var partial error // of the last attempt, if it may have stored some of the lines
-	return m.retryOutage(ctx, m.wait, func() error {
-		if partial != nil {
-			now, err := t.client.Topic(ctx, t.Name)
-			if err != nil || reportOf(now).Unavailable > 0 {
-				return cmp.Or(err, partial)
-			}
-		}
-		err := t.produce(ctx, lines)
-		if e, ok := errors.AsType[*client.Error](err); ok && !e.NotDone() && (t.Replicas > 1 || t.Ordered) {
-			partial = err
-		}
-		return err
-	})
 }
 
 // lineScreen checks the lines of a file in order.
@@ -356,6 +314,9 @@ func (s *lineScreen) split(ctx context.Context, lines []*messagefile.Line) (acce
 
 // setAside durably appends lines to the file of --rejected.
 func (m *importer) setAside(lines []*messagefile.Line) error {
+	if len(lines) == 0 {
+		return nil
+	}
 	var rejected bytes.Buffer
 	for _, line := range lines {
 		if err := line.WriteLine(&rejected); err != nil {
@@ -370,21 +331,24 @@ func (m *importer) setAside(lines []*messagefile.Line) error {
 	return errors.Join(err, f.Sync(), f.Close(), syncDirectory(filepath.Dir(m.rejectedFile)))
 }
 
-// readBatch returns at least one line, or an error.
-func readBatch(r *messagefile.Reader) (lines []*messagefile.Line, _ error) {
-	for end := r.Bytes() + importBatchBytes; len(lines) < importBatchMessages && r.Bytes() < end; {
-		line, err := r.Next()
-		switch {
-		case err == io.EOF && len(lines) > 0:
-			return lines, nil
-		case err == io.EOF:
-			return nil, errors.New("the file has changed since it was checked")
-		case err != nil:
-			return nil, err
+// readLines returns the next count lines of a file that has been checked.
+func readLines(r *messagefile.Reader, count int64) lineSource {
+	return func(add func(*messagefile.Line, int64) error) error {
+		for range count {
+			before := r.Bytes()
+			line, err := r.Next()
+			if err == io.EOF {
+				err = errors.New("the file has changed since it was checked")
+			}
+			if err == nil {
+				err = add(line, r.Bytes()-before)
+			}
+			if err != nil {
+				return err
+			}
 		}
-		lines = append(lines, line)
+		return nil
 	}
-	return lines, nil
 }
 
 // importPosition is how many messages of one file have been stored in one incarnation of a topic.

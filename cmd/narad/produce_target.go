@@ -24,8 +24,23 @@ type produceTarget struct {
 	checker  *schema.Checker
 }
 
-func openTarget(ctx context.Context, c *client.Client, name string) (*produceTarget, error) {
-	topic, err := describeFully(ctx, c, name)
+// openTarget describes a topic, and waits out an outage for up to wait.
+func (a *app) openTarget(
+	ctx context.Context, name string, wait time.Duration,
+) (*produceTarget, error) {
+	l, err := a.login()
+	if err != nil {
+		return nil, err
+	}
+	c, err := a.clientWithAttempts(l, 1) // see storeBatch
+	if err != nil {
+		return nil, err
+	}
+	var topic client.Topic
+	err = a.retryOutage(ctx, wait, func() (err error) {
+		topic, err = describeFully(ctx, c, name)
+		return err
+	})
 	if errors.Is(err, client.ErrNotFound) {
 		return nil, fmt.Errorf(`there is no topic %s: choose another, or run "narad topic add %[1]s"`, name)
 	}
@@ -58,15 +73,6 @@ func (t *produceTarget) outgoing(line *messagefile.Line) client.Outgoing {
 		m.Delay = 0
 	}
 	return m
-}
-
-// produce stores the lines as one batch.
-func (t *produceTarget) produce(ctx context.Context, lines []*messagefile.Line) error {
-	batch := make([]client.Outgoing, len(lines))
-	for i, line := range lines {
-		batch[i] = t.outgoing(line)
-	}
-	return t.client.ProduceBatch(ctx, t.Name, batch)
 }
 
 // targetLosses counts the messages of which a produce cannot keep everything.
@@ -138,13 +144,4 @@ func openInConfigDir(name string) (*os.File, error) {
 		return nil, err
 	}
 	return os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE, 0o600)
-}
-
-// nextRunText says what another run would do, after a batch of the given size has failed. recordErr
-// is why this run could not record its progress.
-func nextRunText(recordErr error, batch int) string {
-	if recordErr != nil {
-		return "another run repeats them"
-	}
-	return fmt.Sprintf("run the command again on the same input to continue, which repeats at most %d", batch)
 }

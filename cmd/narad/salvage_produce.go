@@ -9,26 +9,19 @@ import (
 
 	"narad/client"
 	"narad/cmd/narad/messagefile"
-	"narad/internal/record"
 	"narad/server/offline/salvage"
-)
-
-// A batch ends at either limit, well within those of the server.
-const (
-	salvageBatchMessages = 250 // each may have 16 KiB of headers, and escapes can double that
-	salvageBatchBytes    = 1 << 20
 )
 
 // has reports whether the topic still stores this very message, as it may if the directory is a
 // former volume of the cluster. When in doubt, it reports false.
-func (t *produceTarget) has(ctx context.Context, m salvage.Message) bool {
+func (t *produceTarget) has(ctx context.Context, c *client.Client, m salvage.Message) bool {
 	retains := func(p client.PartitionStats) bool {
 		return p.Index == int(m.Partition) && p.Oldest <= m.Offset && m.Offset < p.Next
 	}
 	if m.Topic != t.Name || !slices.ContainsFunc(t.PartitionStats, retains) {
 		return false
 	}
-	stored, err := t.client.Replay(ctx, t.Name, int(m.Partition), m.Offset)
+	stored, err := c.Replay(ctx, t.Name, int(m.Partition), m.Offset)
 	return err == nil && stored.Time.Unix() == m.StoredMs/1000 && (m.ID == "" || stored.ID == m.ID) &&
 		bytes.Equal(stored.Key, m.Key) && bytes.Equal(stored.Payload, m.Payload)
 }
@@ -60,11 +53,11 @@ func (s *salvager) checkTarget(ctx context.Context, t *produceTarget) error {
 }
 
 func (s *salvager) produce(ctx context.Context) error {
-	c, err := s.client()
+	t, err := s.openTarget(ctx, s.to, defaultOutageWait)
 	if err != nil {
 		return err
 	}
-	t, err := openTarget(ctx, c, s.to)
+	replays, err := s.client() // unlike t's client it retries, since a failure causes a repeat
 	if err != nil {
 		return err
 	}
@@ -74,40 +67,41 @@ func (s *salvager) produce(ctx context.Context) error {
 	history := s.openHistory(t.ID)
 	defer history.close()
 
-	var batch []*messagefile.Line
-	var size, produced int
-	var present int64
-	flush := func() error {
-		if err := t.produce(ctx, batch); err != nil {
-			return fmt.Errorf("stopped after %d messages; %s: %w", produced, nextRunText(history.err, len(batch)), err)
+	var sum salvage.Counts
+	missing := func(add func(*messagefile.Line, int64) error) (err error) {
+		var present int64
+		var text bytes.Buffer
+		sum, err = s.read(func(m salvage.Message) error {
+			if history.skip(m) {
+				return nil
+			}
+			if t.has(ctx, replays, m) {
+				present++
+				return nil
+			}
+			history.add(m)
+			line := salvagedLine(m)
+			text.Reset()
+			if err := line.WriteLine(&text); err != nil {
+				return err
+			}
+			return add(line, int64(text.Len()))
+		})
+		sum.Present += present
+		return err
+	}
+	produced := 0
+	err = inBatches(missing, func(lines []*messagefile.Line) error {
+		if err := s.storeBatch(ctx, t, defaultOutageWait, lines); err != nil {
+			return fmt.Errorf("stopped after %d messages; %s: %w",
+				produced, nextRunText(history.err, len(lines)), err)
 		}
 		history.commit()
-		produced += len(batch)
-		batch, size = nil, 0
+		produced += len(lines)
 		return nil
-	}
-	sum, err := s.read(func(m salvage.Message) error {
-		if history.skip(m) {
-			return nil
-		}
-		if t.has(ctx, m) {
-			present++
-			return nil
-		}
-		history.add(m)
-		batch = append(batch, salvagedLine(m))
-		size += len(m.Key) + len(m.Payload) + record.AttributeBytes(m.Typed)
-		if len(batch) < salvageBatchMessages && size < salvageBatchBytes {
-			return nil
-		}
-		return flush()
 	})
-	if err == nil {
-		err = flush()
-	}
 	if err != nil {
 		return err
 	}
-	sum.Present += present
 	return s.print("produced %d messages to %s; %s\n", produced, s.to, skippedText(sum))
 }

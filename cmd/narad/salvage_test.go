@@ -277,7 +277,7 @@ func TestSalvageChecksEveryMessageFirst(t *testing.T) {
 func TestSalvageContinuesAnEarlierRun(t *testing.T) {
 	v := volume{t, t.TempDir()}
 	var log []byte
-	for offset := range int64(salvageBatchMessages + 7) {
+	for offset := range int64(importBatchMessages + 7) {
 		log = append(log, logFrame(offset, "job")...)
 	}
 	v.write(jobsLog, log)
@@ -285,7 +285,8 @@ func TestSalvageContinuesAnEarlierRun(t *testing.T) {
 	var batches atomic.Int32
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/batch") && batches.Add(1) == 2 {
-			http.Error(w, `{"error": "revoked"}`, http.StatusForbidden)
+			w.Header().Set("X-Narad-Error-Code", "forbidden")
+			http.Error(w, `{"error":"revoked"}`, http.StatusForbidden)
 			return
 		}
 		handler.ServeHTTP(w, r)
@@ -294,7 +295,7 @@ func TestSalvageContinuesAnEarlierRun(t *testing.T) {
 	require.Equal(t, exitOK, narad("", "--server", web.URL, "topic", "add", "saved").status)
 	run := func() result { return narad("", "--server", web.URL, "salvage", v.path(""), "--to=saved") }
 	first := run()
-	require.Contains(t, first.stderr, "stopped after 250", first.stdout)
+	require.Contains(t, first.stderr, "stopped after 1000", first.stdout)
 	require.Contains(t, run().stdout, "produced 7 ")
 	require.Contains(t, run().stdout, "produced 0 ")
 }
