@@ -62,13 +62,13 @@ type totals struct {
 	ClockSteps  int     `json:"clock_steps"`
 	Accepted    int     `json:"accepted"`
 	Acked       int     `json:"acked"`
-	Histories   int     `json:"linearizable_histories"`
+	Histories   int     `json:"porcupine_histories"`
 }
 
 func totalsOf(r workload.Result) totals {
 	return totals{
 		r.Simulated.Seconds(), r.Stats.ProcessCrashes, r.Stats.PowerLosses,
-		r.Stats.Losses.TornWrites, r.Stats.WallJumps, r.Accepted, r.Acked, r.Histories,
+		r.Stats.Losses.TornWrites, r.Stats.WallJumps, r.Accepted, r.Acked, r.Promises.Searched(),
 	}
 }
 
@@ -182,7 +182,7 @@ func (r *results) writeTotals(to io.Writer) {
 	fmt.Fprintf(to, "faults     %s, %s, %s, %s\n",
 		count(r.Crashes, "process crash", "process crashes"), count(r.PowerLosses, "power loss", "power losses"),
 		count(r.TornWrites, "torn write", ""), count(r.ClockSteps, "clock step", ""))
-	fmt.Fprintf(to, "porcupine  %s of a message or a key found linearizable\n\n",
+	fmt.Fprintf(to, "porcupine  %s with overlapping calls checked for linearizability\n\n",
 		count(r.Histories, "history", "histories"))
 }
 

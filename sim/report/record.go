@@ -44,6 +44,7 @@ type Recording struct {
 	stores     []stored
 	groups     map[engine.Key]int
 	failed     bool
+	failedIn   string // the name of the task that has reported the failure
 	followed   *copyWatcher
 	numberedAt env.Instant // the message numbers of earlier calls mean other messages
 }
@@ -158,7 +159,9 @@ func observe(c campaign.Case, o workload.Options, f *copyWatcher) *Recording {
 	}
 	w.Trace.Line = func(l sim.Line) {
 		if l.Kind == sim.FailureLine {
-			r.failed = true
+			if !r.failed {
+				r.failed, r.failedIn = true, r.name(l.Task)
+			}
 			return
 		}
 		// The other callbacks have what the details say, and in a better form.

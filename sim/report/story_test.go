@@ -95,12 +95,12 @@ func TestStoryOfANoisyRun(t *testing.T) {
 // A slow call causes no event, and other calls are still under way when its client fails the run.
 func TestStoryHasTheCallThatFailed(t *testing.T) {
 	at := func(seconds float64) env.Instant { return env.Instant(seconds * 1e9) }
-	r := &Recording{End: at(8), Lines: []Line{
+	r := &Recording{End: at(8), failed: true, failedIn: "consumer#7", Lines: []Line{
 		{At: at(1), Kind: sim.StarvationLine, Text: "starve n1.1/pump#3 for 2s", For: 2 * time.Second},
 		{At: at(6), Kind: sim.StarvationLine, Text: "starve n1.1/rpc#4 for 1.7s", For: 1700 * time.Millisecond},
 		{At: at(7), Kind: sim.StarvationLine, Text: "starve n1.1/pump#3 for 1ms", For: time.Millisecond},
 	}}
-	r.Calls = []workload.Call{{Name: "ack", Node: "n3", Start: at(5), End: r.End}}
+	r.Calls = []workload.Call{{Client: "consumer#7", Name: "ack", Node: "n3", Start: at(5), End: r.End}}
 	for i := range 100 {
 		name := "consume " + strings.Repeat("x", i)
 		r.Calls = append(r.Calls, workload.Call{Name: name, Task: 1, Start: at(7), End: r.End, Pending: true})

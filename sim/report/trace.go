@@ -117,7 +117,7 @@ func (r *Recording) taskEntries(f Focus) (list []Entry) {
 		}
 	}
 	var calls []Entry
-	began, failed := r.began(), r.failedCall(f)
+	began, failed := r.began(), r.failedCall()
 	for i, c := range r.Calls {
 		produced := f.produced(c) && c.Start >= r.numberedAt
 		last := i == failed
@@ -137,23 +137,17 @@ func (r *Recording) taskEntries(f Focus) (list []Entry) {
 	return append(calls, list...) // a call precedes the observation whose order it shares
 }
 
-// failedCall returns the index of the call that the failed check may have judged, or -1. That call
-// need not have caused any event. A client judges a response as soon as it arrives, so it is the
-// call that has just returned, or else the oldest that is still waiting for the failure's node.
-func (r *Recording) failedCall(f Focus) int {
-	if f.Invariant == "" {
-		return -1
-	}
-	waiting := -1
+// failedCall returns the index of the call that the failed check has judged, or -1. That call need
+// not have caused any event. The check ran in the task that serves it, or else in its client, which
+// judges a response as soon as it arrives.
+func (r *Recording) failedCall() int {
 	for i, c := range slices.Backward(r.Calls) {
-		switch {
-		case !c.Pending && c.End == r.End:
+		judgedByClient := c.Client == r.failedIn && r.End.Sub(c.End) < justBefore
+		if r.failed && (judgedByClient || c.Task != 0 && r.names[c.Task] == r.failedIn) {
 			return i
-		case c.Pending && (f.Node == "" || c.Node == f.Node) && (waiting < 0 || c.Start < r.Calls[waiting].Start):
-			waiting = i
 		}
 	}
-	return waiting
+	return -1
 }
 
 // responseEntries returns what clients were told about the subject.
@@ -200,7 +194,7 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		e.rank, e.lasts = turning.when(f.touches(c.Node)), true
 		list = append(list, e)
 	}
-	failed := r.failedCall(f)
+	failed := r.failedCall()
 	for _, l := range r.Lines {
 		e := lineEntry(l)
 		switch l.Kind {

@@ -236,7 +236,7 @@ func (r *run) check() *Report {
 	r.figure("load", "%d topics (%d tracked) × %d partitions, %d producers, %d consumers",
 		r.Topics, r.Tracked, r.Partitions, r.Producers, r.Consumers)
 	if r.Nodes > 1 {
-		r.figure("cluster", "%d nodes, plan %s, %d copies", r.Nodes, r.Plan, r.plainTopic().Replicas)
+		r.figure("cluster", "%d nodes, plan %s, replicas %d", r.Nodes, r.Plan, r.plainTopic().Replicas)
 	}
 	r.figure("seed of the faults", "%d", r.Seed)
 	r.figure("kills", "%d while serving, %d while recovering; %d pauses", v.Kills, r.starting, v.Pauses)
@@ -248,7 +248,7 @@ func (r *run) check() *Report {
 	r.figure("messages", "%d sent, %d accepted, %d stored more than once", v.Sent, v.Accepted, v.Duplicates)
 	r.figure("deliveries", "%d, of which %d were acked", v.Deliveries, v.Acked)
 	r.figure("dead letters", "%d of %d poison messages, %d others", v.DeadPoison, v.Poison, v.DeadOthers)
-	r.figure("porcupine", "%d histories linearizable, %d timed out", v.Linearizable, v.Undecided)
+	r.figure("porcupine", "%d histories with overlapping calls, %d timed out", v.Tally.Searched(), v.Undecided)
 	v.Figures = append(v.Figures, measured...)
 	return v
 }
