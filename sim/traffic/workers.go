@@ -148,6 +148,7 @@ func (w *Workers) work(
 	ctx context.Context, topic string, o client.WorkOptions,
 	handle func(context.Context, *client.Message) error,
 ) {
+	o.Report = func(error) {} // jobs fail on purpose, and their log would bury a violation
 	c := w.connect()
 	defer c.Close()
 	for ; ctx.Err() == nil; Sleep(ctx, time.Second) {
