@@ -98,9 +98,10 @@
 //
 // # Reading order
 //
-//	ledger.go              the entries and their transitions
+//	ledger.go              the entries, and the clock that makes them due
+//	lease.go, dying.go     a delivery and its outcomes; the way to the dead-letter topic
 //	refill.go, spill.go    moving entries into and out of memory
-//	state.go, journal.go   collecting the changes, and writing them
+//	state.go, journal*.go  collecting the changes, and writing them
 //	durable.go             leases that are stored in the journal
 //	order.go               ordered topics
 //	scheduler.go           which due entry is delivered next

@@ -81,6 +81,7 @@
 //	idle         closing a partition that is not in use
 //	refused      skipping a partition whose files cannot be used
 //	stats        describing a partition, even a closed one
+//	alarms       the task that requests jobs at given times
 //
 // # The calls, by caller
 //

@@ -1,6 +1,8 @@
 package partition
 
 import (
+	"time"
+
 	"narad/committer"
 	"narad/engine/event"
 	"narad/engine/ledger"
@@ -339,4 +341,14 @@ func (p *Partition) Status() (v private.PartitionView, err error) {
 		v = p.View()
 	}
 	return v, err
+}
+
+// OldestReturned is [ledger.Ledger.OldestReturned]. It finds nothing while the ledger is closed.
+func (p *Partition) OldestReturned() (offset int64, age time.Duration, found bool) {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if t := p.queue.tracker; t != nil && p.queue.holder == p {
+		return t.ledger.OldestReturned(p.shared.env.Now())
+	}
+	return 0, 0, false
 }

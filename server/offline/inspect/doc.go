@@ -42,5 +42,5 @@
 //
 // report.go defines the result, which is also the output of `narad inspect --json`. Run, in
 // inspect.go, classifies the path. From there, each kind of directory or file has one method of
-// inspector, starting with dataDirectory in topics.go.
+// inspector, starting with dataDirectory in datadir.go.
 package inspect

@@ -1,0 +1,55 @@
+package ledger
+
+import (
+	"math"
+	"slices"
+)
+
+// Stats counts a partition's open messages, except for the leased ones.
+type Stats struct {
+	// Waiting counts the due messages, those that are held behind another of their key, and all
+	// records that the intake has not reached.
+	Waiting  int64
+	Delayed  int64 // waiting for a delay or a backoff to end
+	Retrying int64 // those of Delayed that have failed before
+	Dying    int64
+	Runs     int
+	// OverdueMs is how long the first waiting message has been due, or 0 if there is none.
+	OverdueMs int64
+}
+
+// Stats returns the counts for a log with the given high watermark. A run that is partly due is
+// split between Waiting and Delayed as if its due times were evenly spread.
+func (l *Ledger) Stats(hw int64) Stats {
+	s := Stats{
+		Waiting:  int64(len(l.ready)+l.lines.due+l.held()) + max(hw-l.mark, 0),
+		Delayed:  int64(len(l.delayed)),
+		Retrying: l.retrying,
+		Dying:    int64(len(l.dying)),
+		Runs:     len(l.runs),
+	}
+	// Inherited acks at or above the mark are settled, although the intake has not reached them.
+	passed, _ := slices.BinarySearch(l.inherited, l.mark)
+	s.Waiting = max(s.Waiting-int64(len(l.inherited)-passed), 0)
+	s.OverdueMs = max(l.scheduler.longestOverdueMs(), l.backlogOverdueMs())
+
+	count := func(n, failed, firstMs, lastMs int64) {
+		share := float64(l.nowMs-firstMs+1) / float64(lastMs-firstMs+1)
+		due := int64(math.Ceil(float64(n) * min(max(share, 0), 1)))
+		s.Waiting += due
+		s.Delayed += n - due
+		s.Retrying += failed * (n - due) / max(n, 1)
+	}
+	for _, r := range l.runs {
+		count(r.Count-r.Cursor, r.failed, r.NextMs, r.LastMs)
+	}
+	if l.spill != nil && len(l.spill.Entries) > 0 {
+		entries := l.spill.Entries
+		var failed int64
+		for _, e := range entries {
+			failed += e.failed()
+		}
+		count(int64(len(entries)), failed, entries[0].DueMs, entries[len(entries)-1].DueMs)
+	}
+	return s
+}
