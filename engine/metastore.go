@@ -123,8 +123,8 @@ func metaError(op, topic string, err error) error {
 // a user changes it without involving the engine.
 func (t *topic) view() metastore.Topic {
 	info := *t.settings.Load()
-	if now, found := t.engine.meta.Get(info.Name); found && now.ID == info.ID {
-		info.Owner = now.Owner
+	if current, found := t.engine.meta.Get(info.Name); found && current.ID == info.ID {
+		info.Owner = current.Owner
 	}
 	return info
 }

@@ -214,8 +214,8 @@ func (d *destination) tryCommit(c routing.Commit) (mayPass bool, err error) {
 	case err == nil:
 		return false, nil
 	case errors.Is(err, ErrTopicChanged):
-		now, _ := e.topic(d.topic.info.Name)
-		return now == d.topic, err // the caller's retry would find this incarnation again
+		current, _ := e.topic(d.topic.info.Name)
+		return current == d.topic, err // the caller's retry would find this incarnation again
 	case moving:
 		return true, d.unavailable()
 	case errors.Is(err, dispatch.ErrNotStored):

@@ -164,7 +164,7 @@ func (c *catalog) awaitReconciler(version uint64) {
 // applied it. change receives the latest topic record, and is retried if another node updates the
 // record concurrently.
 func (c *catalog) changeInCluster(
-	op, name string, change func(now metastore.Topic) (metastore.Topic, error),
+	op, name string, change func(current metastore.Topic) (metastore.Topic, error),
 ) (metastore.Topic, error) {
 	c.space.MakeRoom()
 	if err := c.meta.Confirm(); err != nil {
@@ -185,7 +185,7 @@ func (c *catalog) changeInCluster(
 
 		// A refusal is final unless the record has changed since it was read.
 		refused := errors.Is(err, metastore.ErrNotFound) || errors.Is(err, metastore.ErrInvalid)
-		if now, _ := c.meta.Get(name); !refused || now == before {
+		if current, _ := c.meta.Get(name); !refused || current == before {
 			return metastore.Topic{}, metaError(op, name, err)
 		}
 	}
@@ -220,7 +220,7 @@ func (c *catalog) repair() env.Instant {
 
 // follow reconciles one in-memory topic with state.
 func (c *catalog) follow(state *metastore.State, name string) error {
-	now, inState := state.Topic(name)
+	current, inState := state.Topic(name)
 	t, err := c.topic(name)
 	inMemory := err == nil
 
@@ -228,19 +228,19 @@ func (c *catalog) follow(state *metastore.State, name string) error {
 	switch {
 	case !inMemory && !inState:
 	case !inMemory:
-		c.adoptTopic(now, event.TopicCreated{Topic: now})
+		c.adoptTopic(current, event.TopicCreated{Topic: current})
 	case !inState:
 		c.emit(event.TopicDeleted{Name: name, Incarnation: t.info.ID})
 		failed = c.retire(t, nil)
-	case now.ID != t.info.ID:
-		successor := newTopic(c.engine, now, false)
-		c.emit(event.TopicPurged{Old: t.info.ID, Topic: now})
+	case current.ID != t.info.ID:
+		successor := newTopic(c.engine, current, false)
+		c.emit(event.TopicPurged{Old: t.info.ID, Topic: current})
 		failed = c.retire(t, successor)
-	case now != *t.settings.Load():
-		if err := c.createNewPartitions(t, now); err != nil {
+	case current != *t.settings.Load():
+		if err := c.createNewPartitions(t, current); err != nil {
 			return metaError("alter", name, err)
 		}
-		c.alter(t, now)
+		c.alter(t, current)
 	}
 	if failed != nil { // the incarnation is gone regardless
 		c.emit(event.RetireFailed{Name: name, Incarnation: t.info.ID, Err: failed})
@@ -266,16 +266,16 @@ func (c *catalog) FollowLinks() {
 func (c *catalog) followRetry(state *metastore.State, except string) {
 	var visit func(t *topic)
 	visit = func(t *topic) {
-		now, _ := state.Topic(t.info.Name)
-		if now.Name == except || now.ID != t.info.ID || now.Retry == t.settings.Load().Retry {
+		current, _ := state.Topic(t.info.Name)
+		if current.Name == except || current.ID != t.info.ID || current.Retry == t.settings.Load().Retry {
 			return
 		}
-		for _, name := range state.Downstream(now.Name) {
+		for _, name := range state.Downstream(current.Name) {
 			if next, err := c.topic(name); err == nil {
 				visit(next)
 			}
 		}
-		c.alter(t, now)
+		c.alter(t, current)
 	}
 	for _, t := range c.allTopics() {
 		visit(t)

@@ -120,7 +120,7 @@ func (s *frameSearch) frameEnd() func(at int) bool {
 	if len(s.rest) < record.WALHeaderSize {
 		return func(int) bool { return false }
 	}
-	// The header is read by hand because it may be too corrupt to parse.
+	// The header is read field by field, because it may be too corrupt to parse.
 	length := binary.BigEndian.Uint32(s.rest[4:])
 	want := record.WALHeaderChecksum(s.rest)
 

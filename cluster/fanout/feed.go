@@ -263,17 +263,17 @@ func (d *feed) firstCursor(
 	}
 
 	name := Cursor{d.at, l.Child, l.Epoch}
-	now := layoutOf(s, name)
+	current := layoutOf(s, name)
 	// An older metastore may lack partitions of the child, and copies for them would fail forever.
-	if max(c.Layout.Partitions, c.Grown.Partitions) > now.Partitions {
-		c.Layout = now
+	if max(c.Layout.Partitions, c.Grown.Partitions) > current.Partitions {
+		c.Layout = current
 		c.Grown, c.GrownFrom = metastore.Layout{}, 0
 	}
 	// The link's layout may be long out of date for a partition that was added or purged after the
 	// attach. As a note, the current one is saved before its first use (F4). If the cursor was lost
 	// instead, records may be resent to other partitions, which is reported below.
 	if hasAttachPoint := int(d.at.Partition) < len(l.Starts); !saved && !hasAttachPoint {
-		c.Grown, c.GrownFrom = now, 0
+		c.Grown, c.GrownFrom = current, 0
 	}
 
 	if c.Next != log.HighWatermark {

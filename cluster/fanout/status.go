@@ -126,8 +126,8 @@ func describe(parent string, links []metastore.Link, partitions []*Partition) (a
 
 // partitionStatus describes each of a parent's partitions. An entry is nil if no node reported it.
 func (f *Fanout) partitionStatus(parent metastore.Topic) []*Partition {
-	if now, _ := f.store.Get(parent.Name); now.ID == parent.ID {
-		parent = now // it may have grown
+	if current, _ := f.store.Get(parent.Name); current.ID == parent.ID {
+		parent = current // it may have grown
 	}
 	found, _ := f.askAll(cursorsQuery, parent, statusBudget)
 	return inOrder(parent, found)

@@ -56,8 +56,8 @@ func StillAt(root Dir, name string, id ID) error {
 	if !ok {
 		return SameAt(root, name, id)
 	}
-	now, err := r.identityAt(name)
-	if err == nil && now != id {
+	current, err := r.identityAt(name)
+	if err == nil && current != id {
 		err = ErrElsewhere
 	}
 	return err

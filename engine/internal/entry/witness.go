@@ -14,7 +14,7 @@ import (
 //
 //	metastore version                      a uvarint; the metastore had all the partitions by then
 //	for each partition: identity (8 bytes, little-endian), end, frontier (uvarints)
-//	and if it has a ledger: identity, 0, the ledger's clock; older builds ignore that as malformed
+//	and if it has a ledger: identity, 0, the ledger's clock
 
 // Extent is how far a partition's files have durably got. Neither offset decreases.
 type Extent struct {

@@ -216,8 +216,8 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 	if len(segments) == 0 {
 		return pin, sealErr
 	}
-	now := logPosition{active: segments[len(segments)-1].Base, reach: s.reach()}
-	then := c.advance(sh, now)
+	current := logPosition{active: segments[len(segments)-1].Base, reach: s.reach()}
+	then := c.advance(sh, current)
 
 	if copied < then.reach {
 		pin.By = private.PinChild
@@ -226,7 +226,7 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 	hasOldIDs := func(u segment.Usage) bool { return u.KeptIDs && u.End <= c.ids.below }
 	ripe := slices.DeleteFunc(segments, func(u segment.Usage) bool {
 		// An expired segment does not wait for consumers that have stopped in the middle of it.
-		stoppedIn := !t.DeleteAcked && then == now && u.Base < now.reach
+		stoppedIn := !t.DeleteAcked && then == current && u.Base < current.reach
 		allowed := u.End <= min(copied, p.compactableBelow(t))
 		return !(then.passed(u) || stoppedIn) || !allowed || (u.CompactAt < 0 && !hasOldIDs(u))
 	})
@@ -254,18 +254,18 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 	if !t.DeleteAcked && len(due) == 0 {
 		c.nextAt = max(c.nextAt, sh.env.Now().Add(restIfExpired))
 	}
-	c.done = len(due) == 0 && then == now && !sealWaits && err == nil
+	c.done = len(due) == 0 && then == current && !sealWaits && err == nil
 	return pin, err
 }
 
 // advance records the position in this pass, and returns the one compactAfter passes ago.
-func (c *compactState) advance(sh *Shared, now logPosition) (then logPosition) {
+func (c *compactState) advance(sh *Shared, current logPosition) (then logPosition) {
 	then = c.history[0]
-	if c.history[compactAfter-1].active != now.active {
+	if c.history[compactAfter-1].active != current.active {
 		c.sealedAt = sh.env.Now()
 	}
 	copy(c.history[:], c.history[1:])
-	c.history[compactAfter-1] = now
+	c.history[compactAfter-1] = current
 	return then
 }
 

@@ -53,7 +53,7 @@ func (p *Partition) clampCursors(dir vfs.Dir, log *segment.Log) error {
 	end := log.HighWatermark()
 	state := sh.meta.State()
 	links := state.Children(p.key.Topic)
-	if now, _ := state.Topic(p.key.Topic); now.ID != p.info.ID || len(links) == 0 {
+	if current, _ := state.Topic(p.key.Topic); current.ID != p.info.ID || len(links) == 0 {
 		return nil
 	}
 	lineage := state.Placement(p.key.Topic).Of(p.index).TruncatedIn

@@ -169,8 +169,8 @@ func (s *partitionScrub) verifyState() (hadRecords bool, _ error) {
 		if runErr == nil {
 			continue
 		}
-		now, _, err := s.readState()
-		if err != nil || hasRun(now, run.ID) { // otherwise a merge has removed it
+		current, _, err := s.readState()
+		if err != nil || hasRun(current, run.ID) { // otherwise a merge has removed it
 			return false, cmp.Or(err, runErr)
 		}
 	}

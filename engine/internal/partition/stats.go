@@ -106,7 +106,7 @@ func (p *Partition) View() private.PartitionView {
 		}
 	}
 
-	if now := p.topic.Settings(); withholds(now) {
+	if current := p.topic.Settings(); withholds(current) {
 		v.PausedExpiring = p.expiring.Load()
 	}
 

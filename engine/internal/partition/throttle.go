@@ -55,12 +55,12 @@ func (t *Throttle) Follow(s *metastore.Topic) {
 	}
 	state := t.shared.meta.State()
 	if placement := state.Placement(s.Name); t.IsActive() && placement.Len() > 0 {
-		now := placement.Of(0)
+		current := placement.Of(0)
 		t.mu.Lock()
 		before := t.grantor
-		t.grantor = now
+		t.grantor = current
 		t.mu.Unlock()
-		if now.Owner != before.Owner || now.Epoch != before.Epoch {
+		if current.Owner != before.Owner || current.Epoch != before.Epoch {
 			t.ReportNow()
 		}
 	}

@@ -106,7 +106,7 @@ func (t *tracker) forward() (more bool, err error) {
 		return false, err
 	}
 	sh.env.Point("engine: dead letters durable, not settled")
-	if now, _ := sh.meta.Get(target.Name); now.ID != target.ID {
+	if current, _ := sh.meta.Get(target.Name); current.ID != target.ID {
 		return true, nil // the dead letters were deleted with that incarnation; forward them again
 	}
 

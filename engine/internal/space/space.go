@@ -150,29 +150,29 @@ func (w *Monitor) Full() bool { return w.low.Load() }
 
 // refresh measures the free space. It does nothing if the file system does not report it.
 func (w *Monitor) refresh() {
-	now, err := vfs.SpaceOf(w.root)
+	current, err := vfs.SpaceOf(w.root)
 	if err != nil {
 		return
 	}
-	floor := floorOf(w.minFree, now.Total)
+	floor := floorOf(w.minFree, current.Total)
 	w.taken.Store(0)
-	w.free.Store(now.Free)
-	w.total.Store(now.Total)
+	w.free.Store(current.Free)
+	w.total.Store(current.Total)
 	w.floor.Store(floor)
-	if now.Free >= headroom(floor) {
+	if current.Free >= headroom(floor) {
 		w.overdraft.Store(0)
 	}
 
-	noInodes := floor > 0 && now.FreeInodes < min(minInodes, now.Inodes/floorPart)
-	trimming := now.Free < w.Spare(now.Total) && w.requestTrim()
+	noInodes := floor > 0 && current.FreeInodes < min(minInodes, current.Inodes/floorPart)
+	trimming := current.Free < w.Spare(current.Total) && w.requestTrim()
 	switch {
-	case now.Free < floor && !trimming, noInodes:
+	case current.Free < floor && !trimming, noInodes:
 		if !w.low.Swap(true) {
-			w.emit(event.DiskFull{Free: now.Free, Floor: floor, NoInodes: noInodes})
+			w.emit(event.DiskFull{Free: current.Free, Floor: floor, NoInodes: noInodes})
 		}
-	case now.Free >= resumeAt(floor):
+	case current.Free >= resumeAt(floor):
 		if w.low.Swap(false) {
-			w.emit(event.DiskHasRoom{Free: now.Free, Floor: floor})
+			w.emit(event.DiskHasRoom{Free: current.Free, Floor: floor})
 		}
 	}
 }
