@@ -29,13 +29,13 @@ func TestCutWhileOpen(t *testing.T) {
 	whole := segmentOf(1, payloads...)
 	for _, sealed := range []bool{false, true} {
 		for size := range whole {
-			files := map[string][]byte{segmentName(1): whole}
+			files := map[string][]byte{SegmentName(1): whole}
 			if sealed {
-				files[segmentName(4)] = nil
+				files[SegmentName(4)] = nil
 			}
 			r := writeLog(t, files)
 			l := r.open(Options{})
-			file, err := l.dir.Open(segmentName(1))
+			file, err := l.dir.Open(SegmentName(1))
 			require.NoError(t, err)
 			require.NoError(t, file.Truncate(int64(size)))
 			require.NoError(t, file.Close())
@@ -52,7 +52,7 @@ func TestCutWhileOpen(t *testing.T) {
 			require.NoError(t, l.Close())
 
 			// A log rolls a damaged segment in the background, which may have come before the append.
-			rolled := slices.Contains(segmentsOf(r), segmentName(4))
+			rolled := slices.Contains(segmentsOf(r), SegmentName(4))
 			l, err = r.tryOpen(Options{})
 			if rolled && left > 0 && size == len(segmentOf(1, payloads[:left]...)) {
 				require.ErrorIs(t, err, errChain, "a cut between frames looks like a missing file")
@@ -67,7 +67,7 @@ func TestCutWhileOpen(t *testing.T) {
 
 // Recovery could not find records in an unlinked file, so the log must stop accepting them.
 func TestActiveSegmentUnlinked(t *testing.T) {
-	name := segmentName(1)
+	name := SegmentName(1)
 	for i, lose := range []func(vfs.Dir) error{
 		func(d vfs.Dir) error { return d.Remove(name) },
 		func(d vfs.Dir) error { return vfs.ReplaceFile(d, name, nil) },
@@ -89,8 +89,8 @@ func TestActiveSegmentUnlinked(t *testing.T) {
 
 // A missing segment may exist elsewhere, so the reader reports it instead of skipping its records.
 func TestSealedSegmentMissingWhileOpen(t *testing.T) {
-	name := segmentName(1)
-	l := writeLog(t, map[string][]byte{name: segmentOf(1, "one"), segmentName(2): nil}).open(Options{})
+	name := SegmentName(1)
+	l := writeLog(t, map[string][]byte{name: segmentOf(1, "one"), SegmentName(2): nil}).open(Options{})
 	require.NoError(t, l.dir.Rename(name, "away"))
 	_, _, _, err := l.NewReader(1).Next()
 	require.ErrorContains(t, err, name)
@@ -102,8 +102,8 @@ func TestSealedSegmentMissingWhileOpen(t *testing.T) {
 
 // A file with the right size and valid frames may still lack records. The reader must not loop.
 func TestSegmentReplacedByOneWithFewerRecords(t *testing.T) {
-	name := segmentName(1)
-	files := map[string][]byte{name: segmentOf(1, "a", "b"), segmentName(3): nil}
+	name := SegmentName(1)
+	files := map[string][]byte{name: segmentOf(1, "a", "b"), SegmentName(3): nil}
 	l := writeLog(t, files).open(Options{})
 	require.NoError(t, vfs.ReplaceFile(l.dir, name, segmentOf(1, string(make([]byte, 1+minFrame)))))
 	_, _, _, err := l.NewReader(2).Next()

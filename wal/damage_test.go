@@ -87,8 +87,8 @@ func TestDamageInCheckpointedRecords(t *testing.T) {
 			b := bytes.Clone(whole)
 			b[i] ^= flip
 			hit := recordAt(payloads, i)
-			requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b, checkpointName: point(7)}), Options{}, payloads, hit)
-			requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{End: 7}, payloads, hit)
+			requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b, checkpointName: point(7)}), Options{}, payloads, hit)
+			requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b}), Options{End: 7}, payloads, hit)
 		}
 	}
 }
@@ -111,8 +111,8 @@ func TestFramesInADamagedPayload(t *testing.T) {
 	for i := range record.WALHeaderSize {
 		b := bytes.Clone(whole)
 		b[record.WALHeaderSize+3+i] ^= 0x08
-		requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{End: 5}, payloads, 2)
-		requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b, segmentName(5): nil}), Options{}, payloads, 2)
+		requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b}), Options{End: 5}, payloads, 2)
+		requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b, SegmentName(5): nil}), Options{}, payloads, 2)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestFrameInALaterDamagedPayload(t *testing.T) {
 	for _, seq := range []int{2, 3, 6} {
 		b[frameBytes(payloads[:seq]...)-1] ^= 1
 	}
-	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{}, payloads, 2, 3, 6)
+	requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b}), Options{}, payloads, 2, 3, 6)
 }
 
 // Multiple corrupt ranges lose only the records they touch.
@@ -148,7 +148,7 @@ func TestSeveralDamagedPlaces(t *testing.T) {
 				lost = append(lost, seq)
 			}
 		}
-		requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{End: 61}, payloads, lost...)
+		requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b}), Options{End: 61}, payloads, lost...)
 	}
 }
 
@@ -162,7 +162,7 @@ func TestDamagedSequenceAfterADamagedRecord(t *testing.T) {
 		b := bytes.Clone(whole)
 		b[third-1] ^= 1
 		b[third+15] ^= flip
-		r := writeLog(t, map[string][]byte{segmentName(1): b, checkpointName: point(4)})
+		r := writeLog(t, map[string][]byte{SegmentName(1): b, checkpointName: point(4)})
 		requireLost(t, r, Options{}, payloads, 2, 3)
 	}
 }
@@ -170,12 +170,12 @@ func TestDamagedSequenceAfterADamagedRecord(t *testing.T) {
 // The error names the missing segment, and creating an empty file with that name lets the log open.
 func TestMissingSegment(t *testing.T) {
 	payloads := samplePayloads()
-	files := map[string][]byte{segmentName(1): segmentOf(1, payloads...), segmentName(13): segmentOf(13, payloads...)}
+	files := map[string][]byte{SegmentName(1): segmentOf(1, payloads...), SegmentName(13): segmentOf(13, payloads...)}
 	r := writeLog(t, files)
 	_, err := r.tryOpen(Options{})
 	require.ErrorIs(t, err, errChain)
-	require.ErrorContains(t, err, segmentName(7))
-	files[segmentName(7)] = nil
+	require.ErrorContains(t, err, SegmentName(7))
+	files[SegmentName(7)] = nil
 	all := append(append(append([]string(nil), payloads...), payloads...), payloads...)
 	r = writeLog(t, files)
 	requireLost(t, r, Options{}, all, 7, 8, 9, 10, 11, 12)
@@ -185,11 +185,11 @@ func TestMissingSegment(t *testing.T) {
 // The first segment is missing, which only the checkpoint at the last close can show.
 func TestMissingStart(t *testing.T) {
 	payloads := samplePayloads()
-	files := map[string][]byte{segmentName(7): segmentOf(7, payloads...)}
+	files := map[string][]byte{SegmentName(7): segmentOf(7, payloads...)}
 	_, err := writeLog(t, files).tryOpen(Options{Start: 1})
 	require.ErrorIs(t, err, errNoStart)
-	require.ErrorContains(t, err, segmentName(1))
-	files[segmentName(1)] = nil // as the error advises
+	require.ErrorContains(t, err, SegmentName(1))
+	files[SegmentName(1)] = nil // as the error advises
 	all := append(append([]string(nil), payloads...), payloads...)
 	requireLost(t, writeLog(t, files), Options{Start: 1}, all, 1, 2, 3, 4, 5, 6)
 }
@@ -199,12 +199,12 @@ func TestMissingStart(t *testing.T) {
 func TestMissingEnd(t *testing.T) {
 	payloads := samplePayloads()
 	cut := segmentOf(1, payloads[:3]...)
-	files := map[string][]byte{segmentName(1): cut, checkpointName: point(7)}
+	files := map[string][]byte{SegmentName(1): cut, checkpointName: point(7)}
 	_, err := writeLog(t, files).tryOpen(Options{})
 	require.ErrorIs(t, err, errAhead)
 	require.ErrorContains(t, err, "narad repair")
 	requireLost(t, writeLog(t, files), Options{End: 7}, payloads, 4, 5, 6)
-	files[segmentName(7)] = nil // as the error advises
+	files[SegmentName(7)] = nil // as the error advises
 	l, err := writeLog(t, files).tryOpen(Options{})
 	require.NoError(t, err)
 	require.EqualValues(t, 7, l.Next())
@@ -218,7 +218,7 @@ func TestMissingEndAboveTheCheckpoint(t *testing.T) {
 	cut := segmentOf(1, payloads[:3]...)
 	torn := segmentOf(1, payloads...)[:len(cut)+minFrame]
 	for _, b := range [][]byte{torn[:len(cut)+4], torn, preparedSegment(cut, 1000)} {
-		r := writeLog(t, map[string][]byte{segmentName(1): b})
+		r := writeLog(t, map[string][]byte{SegmentName(1): b})
 		l := r.open(Options{End: 7})
 		require.EqualValues(t, 7, l.Next())
 		require.EqualValues(t, 3, eventsOf[Damaged](r)[0].Lost)
@@ -239,7 +239,7 @@ func TestMissingSegments(t *testing.T) {
 	require.EqualValues(t, 7, l.Next())
 	require.Len(t, eventsOf[Damaged](r), 1)
 	require.NoError(t, l.Close())
-	files[segmentName(7)] = nil // as the error advises
+	files[SegmentName(7)] = nil // as the error advises
 	l, err = writeLog(t, files).tryOpen(Options{})
 	require.NoError(t, err)
 	require.EqualValues(t, 7, l.Next())
@@ -248,7 +248,7 @@ func TestMissingSegments(t *testing.T) {
 
 // A legacy checkpoint without a checksum is accepted and upgraded.
 func TestPlainCheckpoint(t *testing.T) {
-	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, samplePayloads()...), checkpointName: point(3)})
+	r := writeLog(t, map[string][]byte{SegmentName(1): segmentOf(1, samplePayloads()...), checkpointName: point(3)})
 	l, err := r.tryOpen(Options{})
 	require.NoError(t, err)
 	stored, durable := l.Checkpoint()
@@ -280,7 +280,7 @@ func TestDamagedCheckpoint(t *testing.T) {
 		damaged = append(damaged, b)
 	}
 	for _, b := range damaged {
-		r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, payloads...), checkpointName: b})
+		r := writeLog(t, map[string][]byte{SegmentName(1): segmentOf(1, payloads...), checkpointName: b})
 		l, err := r.tryOpen(Options{End: 7})
 		require.NoError(t, err)
 		stored, durable := l.Checkpoint()
@@ -297,7 +297,7 @@ func TestQuarantineFailure(t *testing.T) {
 	payloads := samplePayloads()
 	b := segmentOf(1, payloads...)
 	b[record.WALHeaderSize] ^= 1
-	r := writeLog(t, map[string][]byte{segmentName(1): b})
+	r := writeLog(t, map[string][]byte{SegmentName(1): b})
 	r.failOnce("create", lostSuffix+".tmp", 0, vfs.ErrLocked)
 	l, err := r.tryOpen(Options{})
 	require.NoError(t, err)
@@ -308,10 +308,10 @@ func TestQuarantineFailure(t *testing.T) {
 // One bad read at Open loses no record, in a sealed segment or in the last.
 func TestMisreadAtOpen(t *testing.T) {
 	files := map[string][]byte{
-		segmentName(1): segmentOf(1, "a", "b"),
-		segmentName(3): segmentOf(3, "c", "d"),
+		SegmentName(1): segmentOf(1, "a", "b"),
+		SegmentName(3): segmentOf(3, "c", "d"),
 	}
-	for _, name := range []string{segmentName(3), segmentName(1)} {
+	for _, name := range []string{SegmentName(3), SegmentName(1)} {
 		for at := len(files[name]) - 1; at >= 0; at-- {
 			r := writeLog(t, files)
 			l, err := Open(r.env, &vfstest.Misread{Dir: r.dir(), Name: name, At: int64(at)}, Options{})
@@ -325,7 +325,7 @@ func TestMisreadAtOpen(t *testing.T) {
 
 // If a lost record reads as the zeros of a prepared segment, every later Open accepts the loss too.
 func TestRecordLostAmongPreparedZeros(t *testing.T) {
-	r := writeLog(t, map[string][]byte{segmentName(1): preparedSegment(segmentOf(1, "a"), 1000)})
+	r := writeLog(t, map[string][]byte{SegmentName(1): preparedSegment(segmentOf(1, "a"), 1000)})
 	for range 2 {
 		l := r.open(Options{End: 3})
 		require.EqualValues(t, 3, l.Next())

@@ -382,7 +382,7 @@ func TestFailedCreateLeavesOrphan(t *testing.T) {
 		_, err := l.Append(make([]byte, 250))
 		require.NoError(t, err)
 		d := r.dir()
-		f, err := d.Create(segmentName(2))
+		f, err := d.Create(SegmentName(2))
 		require.NoError(t, err)
 		require.NoError(t, f.Truncate(int64(size)))
 		_, err = l.Append(make([]byte, 100))
@@ -431,7 +431,7 @@ func TestAppendAfterFailedRollRemovedAFile(t *testing.T) {
 	l := r.open(Options{SegmentBytes: 300})
 	_, err := l.Append(make([]byte, 200))
 	require.NoError(t, err)
-	require.NoError(t, vfs.ReplaceFile(l.dir, segmentName(2), nil))
+	require.NoError(t, vfs.ReplaceFile(l.dir, SegmentName(2), nil))
 	creates := 0
 	r.setHook(func(o op) (int, error) {
 		if o.kind == "create" {
@@ -450,7 +450,7 @@ func TestAppendAfterFailedRollRemovedAFile(t *testing.T) {
 
 // A roll replaces nothing that the log has not made itself.
 func TestRollKeepsForeignFiles(t *testing.T) {
-	name := segmentName(2)
+	name := SegmentName(2)
 	for _, place := range []func(vfs.Dir) error{
 		func(d vfs.Dir) error { return d.Mkdir(name) },
 		func(d vfs.Dir) error { return vfs.ReplaceFile(d, name, []byte("foreign")) },
@@ -651,9 +651,9 @@ func TestRemovalBacksOff(t *testing.T) {
 
 // A segment may be gone already, because only the sync after its removal failed.
 func TestSegmentIsAlreadyRemoved(t *testing.T) {
-	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "one"), segmentName(2): nil})
+	r := writeLog(t, map[string][]byte{SegmentName(1): segmentOf(1, "one"), SegmentName(2): nil})
 	l := r.open(Options{CheckpointSync: atOnce})
-	require.NoError(t, l.dir.Remove(segmentName(1)))
+	require.NoError(t, l.dir.Remove(SegmentName(1)))
 	require.NoError(t, l.SetCheckpoint(2))
 	removed := func() bool { return len(eventsOf[SegmentRemoved](r)) > 0 }
 	require.Eventually(t, removed, time.Minute, time.Millisecond)
@@ -663,7 +663,7 @@ func TestSegmentIsAlreadyRemoved(t *testing.T) {
 
 // A failed Open closes its directory and can be retried.
 func TestOpenFails(t *testing.T) {
-	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "one", "two")[:30]})
+	r := writeLog(t, map[string][]byte{SegmentName(1): segmentOf(1, "one", "two")[:30]})
 	for n := 1; ; n++ {
 		calls := 0
 		r.hooks.before = func(o op) (int, error) {
@@ -693,7 +693,7 @@ func TestReaderSkipsCorruption(t *testing.T) {
 		l := r.open(Options{})
 		_, err := l.Append([]byte("one"), []byte("two"), []byte("three"))
 		require.NoError(t, err)
-		_, ino, err := d.Lookup(d.Root(), "wal/"+segmentName(1))
+		_, ino, err := d.Lookup(d.Root(), "wal/"+SegmentName(1))
 		require.NoError(t, err)
 		want := append(slices.Clone(payloads), "four")
 		for _, i := range slices.Backward(rotten) {
@@ -733,7 +733,7 @@ func TestReaderSkipsCorruption(t *testing.T) {
 func TestLargeBatchIsRewritten(t *testing.T) {
 	d := disk.New(disk.Adversarial)
 	r := newDiskRig(t, d, func(o disk.Op) error {
-		if o.Kind == disk.OpSync && o.Path == segmentName(1) {
+		if o.Kind == disk.OpSync && o.Path == SegmentName(1) {
 			d.SyncFails(o.Ino, true)
 			return syscall.EIO
 		}
@@ -756,10 +756,10 @@ func TestLargeBatchIsRewritten(t *testing.T) {
 func TestSizeOfAHoleIsRewritten(t *testing.T) {
 	last := segmentOf(2, "b")
 	last[record.WALHeaderSize] ^= 1
-	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "a"), segmentName(2): last})
+	r := writeLog(t, map[string][]byte{SegmentName(1): segmentOf(1, "a"), SegmentName(2): last})
 	resized := false
 	r.setHook(func(o op) (int, error) {
-		resized = resized || o.kind == "truncate" && o.name == segmentName(2)
+		resized = resized || o.kind == "truncate" && o.name == SegmentName(2)
 		return 0, nil
 	})
 	require.NoError(t, r.open(Options{End: 3}).Close())
@@ -777,7 +777,7 @@ func TestFrameVanishesDuringLoad(t *testing.T) {
 			l := r.open(Options{})
 			_, err := l.Append([]byte("acknowledged"))
 			require.NoError(t, err)
-			_, segment, err := d.Lookup(d.Root(), r.path+"/"+segmentName(1))
+			_, segment, err := d.Lookup(d.Root(), r.path+"/"+SegmentName(1))
 			require.NoError(t, err)
 			r.hooks.before = func(o op) (int, error) {
 				if o.kind != "sync" {
@@ -820,7 +820,7 @@ func TestFrameVanishesDuringLoad(t *testing.T) {
 // Open gives up if a frame verifies in every attempt, but never when it is to be rewritten.
 func TestFrameKeepsVanishing(t *testing.T) {
 	d := disk.New(disk.Adversarial)
-	file, err := newDiskRig(t, d).dir().Create(segmentName(1))
+	file, err := newDiskRig(t, d).dir().Create(SegmentName(1))
 	require.NoError(t, err)
 	attempts := 0
 	r := newDiskRig(t, d, func(o disk.Op) (err error) {

@@ -301,14 +301,14 @@ func TestIdleRollFollowsCommittingWriter(t *testing.T) {
 		_, err = l.Append([]byte("processed"))
 		require.NoError(t, err)
 		m.SetFaults(sim.FaultPlan{NoSpace: 1e6, Op: sim.OpWrite, Only: func(path string) bool {
-			return strings.HasSuffix(path, segmentName(1))
+			return strings.HasSuffix(path, SegmentName(1))
 		}})
 		require.NoError(t, l.SetCheckpoint(2))
 		for i := 0; i < 20 && l.Next() == 2; i++ {
 			_, _ = l.Append([]byte("refused, until the log has rolled"))
 		}
 		e.Sleep(time.Minute)
-		_, err = dir.Stat(segmentName(1))
+		_, err = dir.Stat(SegmentName(1))
 		require.ErrorIs(t, err, fs.ErrNotExist)
 		require.NoError(t, l.Close())
 	})

@@ -147,7 +147,7 @@ func (p *planner) takeInventory() error {
 	var namesSize int64
 	hasNames := false
 	for _, e := range entries {
-		first, isSegment := parseSegmentName(e.Name)
+		first, isSegment := ParseSegmentName(e.Name)
 		switch {
 		case e.Dir:
 		// Not ours.

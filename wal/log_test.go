@@ -59,7 +59,7 @@ func TestNoFrameSpansSegments(t *testing.T) {
 	require.NoError(t, l.Close())
 	next := uint64(1)
 	for _, name := range r.names() {
-		first, ok := parseSegmentName(name)
+		first, ok := ParseSegmentName(name)
 		if !ok {
 			continue
 		}
@@ -312,7 +312,7 @@ func TestClosed(t *testing.T) {
 
 // A reader that outlives its log can still meet corruption in the active segment.
 func TestReaderAfterClose(t *testing.T) {
-	l := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "a", "b")}).open(Options{})
+	l := writeLog(t, map[string][]byte{SegmentName(1): segmentOf(1, "a", "b")}).open(Options{})
 	reader := l.NewReader(1)
 	_, _, _, err := reader.Next()
 	require.NoError(t, err)
@@ -525,7 +525,7 @@ func TestCompaction(t *testing.T) {
 	require.Equal(t, 11, before)
 	require.NoError(t, l.SetCheckpoint(10)) // records 9 … 12 are in the third segment
 	require.Eventually(t, func() bool { return len(r.names()) == before-2 }, time.Minute, time.Millisecond)
-	require.Contains(t, r.names(), segmentName(9))
+	require.Contains(t, r.names(), SegmentName(9))
 	_, next := readAll(t, l, 10)
 	require.EqualValues(t, 41, next)
 	_, _, _, err := l.NewReader(8).Next()
@@ -533,7 +533,7 @@ func TestCompaction(t *testing.T) {
 
 	// A fully processed active segment is rolled so that it can be removed too.
 	require.NoError(t, l.SetCheckpoint(41))
-	require.Eventually(t, func() bool { return reflect.DeepEqual(r.names(), []string{segmentName(41), "checkpoint"}) }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return reflect.DeepEqual(r.names(), []string{SegmentName(41), "checkpoint"}) }, time.Minute, time.Millisecond)
 	require.NoError(t, l.Close())
 	l = r.open(Options{})
 	require.EqualValues(t, 41, l.Next())
@@ -565,7 +565,7 @@ func TestRemovalsAreDurableOneByOne(t *testing.T) {
 	require.NoError(t, l.Close())
 	var want []string
 	for first := range uint64(3) {
-		want = append(want, "remove"+segmentName(first+1), "syncdir")
+		want = append(want, "remove"+SegmentName(first+1), "syncdir")
 	}
 	require.Equal(t, want, changes)
 }
@@ -579,7 +579,7 @@ func TestCompactionLeavesSmallActiveSegment(t *testing.T) {
 	require.NoError(t, l.SetCheckpoint(2))
 	require.Eventually(t, func() bool { _, durable := l.Checkpoint(); return durable == 2 }, time.Minute, time.Millisecond)
 	time.Sleep(5 * time.Millisecond)
-	require.Equal(t, []string{segmentName(1), "checkpoint"}, r.names())
+	require.Equal(t, []string{SegmentName(1), "checkpoint"}, r.names())
 	require.NoError(t, l.Close())
 }
 

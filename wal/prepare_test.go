@@ -85,15 +85,15 @@ func TestAppendsIntoPreparedSegment(t *testing.T) {
 	_, err = l.Append([]byte("three"), []byte("four"))
 	require.NoError(t, err)
 	want := append(l.writeOf(2, "two"), l.writeOf(3, "three", "four")...)
-	require.Equal(t, string(want)+b[len(want):], r.contents()[segmentName(2)])
+	require.Equal(t, string(want)+b[len(want):], r.contents()[SegmentName(2)])
 	got, next := readAll(t, l, 2)
 	require.Equal(t, []string{"two", "three", "four"}, got)
 
 	require.NoError(t, l.SetCheckpoint(next)) // no roll, because it would free nothing
 	require.Eventually(t, func() bool { stored, durable := l.Checkpoint(); return stored == durable }, time.Minute, time.Millisecond)
 	require.NoError(t, l.Close())
-	require.Equal(t, []string{segmentName(2), checkpointName}, r.names())
-	require.Equal(t, string(want), r.contents()[segmentName(2)], "nothing but frames after a stop")
+	require.Equal(t, []string{SegmentName(2), checkpointName}, r.names())
+	require.Equal(t, string(want), r.contents()[SegmentName(2)], "nothing but frames after a stop")
 	require.Len(t, eventsOf[SegmentRolled](r), 1)
 	r.open(Options{}).Close()
 	require.Empty(t, eventsOf[TailCut](r))
@@ -104,7 +104,7 @@ func TestPreparedSegmentIsFilled(t *testing.T) {
 	r := writeLog(t, nil)
 	l := r.open(preparedOptions(4000))
 	appendUntil(t, l, func() bool { return len(eventsOf[SegmentRolled](r)) == 2 })
-	sealed := r.contents()[segmentName(eventsOf[SegmentRolled](r)[0].First)]
+	sealed := r.contents()[SegmentName(eventsOf[SegmentRolled](r)[0].First)]
 	require.Equal(t, 4000-4000%(record.WALHeaderSize+200), len(sealed))
 	require.NoError(t, l.Close())
 }
@@ -118,7 +118,7 @@ func TestPreparationLeavesRoom(t *testing.T) {
 		prepared   bool
 	}{{0, 1, true}, {capacity, 1, false}, {0, 2, true}, {capacity, 2, false}} {
 		d := diskWith(t, map[string][]byte{
-			segmentName(1): segmentOf(1, "one"), segmentName(2): nil,
+			SegmentName(1): segmentOf(1, "one"), SegmentName(2): nil,
 			checkpointName: point(tt.checkpoint),
 		})
 		d.SetCapacity(capacity)
@@ -305,7 +305,7 @@ func TestFailedRecyclingIsNotUsed(t *testing.T) {
 	appendUntil(t, l, func() bool { return len(r.names()) == 4 })
 	require.NoError(t, l.Close())
 	l = r.open(preparedOptions(3000))
-	old, err := r.dir().Stat(segmentName(1))
+	old, err := r.dir().Stat(SegmentName(1))
 	require.NoError(t, err)
 	r.failOnce("syncdir", "", 0, syscall.EIO)
 	require.NoError(t, l.SetCheckpoint(20))
@@ -344,7 +344,7 @@ func TestLargeRecordAfterPreparation(t *testing.T) {
 		large := strings.Repeat("large", 2000)
 		first, err := l.Append([]byte(large))
 		require.NoError(t, err)
-		require.Equal(t, string(l.writeOf(first, large)), r.contents()[segmentName(first)])
+		require.Equal(t, string(l.writeOf(first, large)), r.contents()[SegmentName(first)])
 		appendUntil(t, l, onPrepared(l))
 		got, _ := readAll(t, l, first)
 		require.Equal(t, large, got[0])
@@ -414,9 +414,9 @@ func TestTornPreparedSegment(t *testing.T) {
 				end = size
 				frames++
 			}
-			r := writeLog(t, map[string][]byte{segmentName(1): preparedSegment(whole[:size], limit)})
+			r := writeLog(t, map[string][]byte{SegmentName(1): preparedSegment(whole[:size], limit)})
 			requireSame(t, r, append([]string(nil), payloads[:frames]...))
-			require.EqualValues(t, end, len(r.contents()[segmentName(1)]))
+			require.EqualValues(t, end, len(r.contents()[SegmentName(1)]))
 			cuts := eventsOf[TailCut](r)
 			if size == end {
 				require.Empty(t, cuts, "%d of %d, limit %d", size, len(whole), limit)
@@ -442,7 +442,7 @@ func TestEveryByteOfPreparedSegmentFlipped(t *testing.T) {
 		for _, flip := range []byte{0x01, 0x10, 0x80, 0xff} {
 			b := bytes.Clone(file)
 			b[i] ^= flip
-			r := writeLog(t, map[string][]byte{segmentName(1): b})
+			r := writeLog(t, map[string][]byte{SegmentName(1): b})
 			switch {
 			case i >= len(whole):
 				requireSame(t, r, payloads)
@@ -464,7 +464,7 @@ func TestUntrimmedSealedSegment(t *testing.T) {
 	whole := segmentOf(1, payloads...)
 	both := append(append([]string(nil), payloads...), payloads...)
 	for _, first := range [][]byte{preparedSegment(whole, 1000), preparedSegment(whole, len(whole)), append(bytes.Clone(whole), make([]byte, 99)...)} {
-		r := writeLog(t, map[string][]byte{segmentName(1): first, segmentName(7): segmentOf(7, payloads...)})
+		r := writeLog(t, map[string][]byte{SegmentName(1): first, SegmentName(7): segmentOf(7, payloads...)})
 		requireSame(t, r, both)
 		require.Empty(t, eventsOf[TailCut](r))
 		for i := range whole { // a lost frame is detected
@@ -480,24 +480,24 @@ func TestUntrimmedSealedSegment(t *testing.T) {
 				for seq := recordAt(payloads, i); seq < 7 && !bytes.Equal(b, first); seq++ {
 					lost = append(lost, seq)
 				}
-				requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b, segmentName(7): segmentOf(7, payloads...)}), Options{}, both, lost...)
+				requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b, SegmentName(7): segmentOf(7, payloads...)}), Options{}, both, lost...)
 			}
 		}
 	}
 	junk := preparedSegment(whole, 1000)
 	junk[900] = 1
-	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): junk, segmentName(7): segmentOf(7, payloads...)}), Options{}, both)
+	requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): junk, SegmentName(7): segmentOf(7, payloads...)}), Options{}, both)
 }
 
 // A prepared segment with no frames is truncated, which is not a torn write.
 func TestPreparedSegmentWithoutFrames(t *testing.T) {
 	r := writeLog(t, map[string][]byte{
-		segmentName(1): segmentOf(1, "one"), segmentName(2): preparedSegment(nil, 700),
-		segmentName(2) + tmpSuffix: nil, // from an interrupted replacement
+		SegmentName(1): segmentOf(1, "one"), SegmentName(2): preparedSegment(nil, 700),
+		SegmentName(2) + tmpSuffix: nil, // from an interrupted replacement
 	})
 	d := r.dir()
 	l := r.open(Options{})
-	now, err := d.Stat(segmentName(2))
+	now, err := d.Stat(SegmentName(2))
 	require.NoError(t, err)
 	require.Zero(t, now.Size)
 	require.Empty(t, eventsOf[TailCut](r))
@@ -512,13 +512,13 @@ func TestRecordResemblingTrailer(t *testing.T) {
 	evil := strings.Repeat("x", 84) + string(b)
 	whole := segmentOf(1, "one", evil)
 	require.Equal(t, string(b), string(whole[len(head):]))
-	requireSame(t, writeLog(t, map[string][]byte{segmentName(1): whole}), []string{"one", evil})
+	requireSame(t, writeLog(t, map[string][]byte{SegmentName(1): whole}), []string{"one", evil})
 	torn := bytes.Clone(whole)
 	torn[len(whole)-20] ^= 1
-	requireSame(t, writeLog(t, map[string][]byte{segmentName(1): torn}), []string{"one"})
+	requireSame(t, writeLog(t, map[string][]byte{SegmentName(1): torn}), []string{"one"})
 	for i := range len(segmentOf(1, "one")) {
 		b := bytes.Clone(whole)
 		b[i] ^= 0x20
-		requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{End: 3}, []string{"one", evil}, 1)
+		requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b}), Options{End: 3}, []string{"one", evil}, 1)
 	}
 }

@@ -48,12 +48,12 @@ func TestZeroedSectorBeforeALaterWrite(t *testing.T) {
 		writes = append(writes, []string{strings.Repeat("y", vfs.SectorSize)}, []string{"last"})
 		payloads, files := slices.Concat(writes...), filesAfter(t, writes...)
 
-		b := files[segmentName(1)]
+		b := files[SegmentName(1)]
 		sectors := (len(b) - frameBytes("last")) / vfs.SectorSize
 		from := vfs.SectorSize * rapid.IntRange(0, sectors-1).Draw(rt, "sector")
 		clear(b[from : from+vfs.SectorSize])
 		if rapid.Bool().Draw(rt, "prepared") {
-			files[segmentName(1)] = preparedSegment(b, 2*len(b))
+			files[SegmentName(1)] = preparedSegment(b, 2*len(b))
 		}
 
 		var lost []uint64
@@ -68,7 +68,7 @@ func TestZeroedSectorBeforeALaterWrite(t *testing.T) {
 // log would go on with the frames in its payload.
 func TestForgedStamps(t *testing.T) {
 	files := filesAfter(t, []string{"one"})
-	genuine, err := record.ParseWALHeader(files[segmentName(1)])
+	genuine, err := record.ParseWALHeader(files[SegmentName(1)])
 	require.NoError(t, err)
 
 	evil := strings.Repeat("-", vfs.SectorSize)
@@ -77,8 +77,8 @@ func TestForgedStamps(t *testing.T) {
 		record.StampWALFrame(frame, guess)
 		evil += string(frame)
 	}
-	b := append(files[segmentName(1)], segmentOf(2, evil)...)
+	b := append(files[SegmentName(1)], segmentOf(2, evil)...)
 	clear(b[genuine.Size():vfs.SectorSize])
-	files[segmentName(1)] = b
+	files[SegmentName(1)] = b
 	requireSame(t, writeLog(t, files), []string{"one"})
 }

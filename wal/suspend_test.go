@@ -44,7 +44,7 @@ func TestResumeRejectsAChangedSegment(t *testing.T) {
 	require.NoError(t, err)
 	suspended, err := l.Suspend()
 	require.NoError(t, err)
-	require.NoError(t, os.Truncate(filepath.Join(r.path, segmentName(1)), 0))
+	require.NoError(t, os.Truncate(filepath.Join(r.path, SegmentName(1)), 0))
 	_, err = suspended.Resume(r.dir())
 	require.ErrorIs(t, err, errChanged)
 }

@@ -85,16 +85,16 @@ func recoveries() map[string]map[string][]byte {
 		b[frameBytes("one", "two")-1] ^= 1
 		return b
 	}
-	one, two := segmentName(1), appendCheckpoint(nil, 2)
+	one, two := SegmentName(1), appendCheckpoint(nil, 2)
 	frames, large := segmentOf(1, "one", "two"), strings.Repeat("x", loadChunk/2)
 	return map[string]map[string][]byte{
 		"new":               {},
-		"empty segment":     {one: frames, segmentName(3): nil, checkpointName: two},
+		"empty segment":     {one: frames, SegmentName(3): nil, checkpointName: two},
 		"legacy checkpoint": {one: frames, checkpointName: point(2)},
 		"ends in a hole":    {one: append(segmentOf(1, "one"), segmentOf(9, "two")...)},
 		"large":             {one: segmentOf(1, large, large)},
 		"holes": {
-			one: rotten(1), segmentName(5): preparedSegment(rotten(5), 500), checkpointName: two,
+			one: rotten(1), SegmentName(5): preparedSegment(rotten(5), 500), checkpointName: two,
 			NamesFile: record.AppendWALNames(nil, []record.WALName{{Name: 7}}),
 		},
 	}
@@ -133,7 +133,7 @@ func TestEveryCallOfOpenFails(t *testing.T) {
 // Open replaces a checkpoint that is beyond the end of the log, and then fails. The old file
 // must not return after the next Open, because it would cover the new records.
 func TestIgnoredCheckpointDoesNotReturn(t *testing.T) {
-	files := map[string][]byte{segmentName(1): segmentOf(1, "a"), checkpointName: point(3)}
+	files := map[string][]byte{SegmentName(1): segmentOf(1, "a"), checkpointName: point(3)}
 	sweep(t, files, func(f *faulty) {
 		f.try(func() error {
 			l, err := f.tryOpen(Options{End: 2})
@@ -171,11 +171,11 @@ func TestPowerLossDuringRepairs(t *testing.T) {
 
 // A failed read is reported, and is not taken for corruption: the next attempt skips nothing more.
 func TestEveryCallOfAReaderFails(t *testing.T) {
-	files := map[string][]byte{segmentName(1): segmentOf(1, "one", "two", "three", "four")}
+	files := map[string][]byte{SegmentName(1): segmentOf(1, "one", "two", "three", "four")}
 	sweep(t, files, func(f *faulty) {
 		l := f.open(Options{})
 		defer l.Close()
-		_, ino, err := f.disk.Lookup(f.disk.Root(), "wal/"+segmentName(1))
+		_, ino, err := f.disk.Lookup(f.disk.Root(), "wal/"+SegmentName(1))
 		require.NoError(t, err)
 		f.disk.FlipBit(ino, int64(frameBytes("one", "two")-1)*8)
 		r := l.NewReader(3)
@@ -186,10 +186,10 @@ func TestEveryCallOfAReaderFails(t *testing.T) {
 }
 
 func TestEveryCallOfARollOverAnOrphanFails(t *testing.T) {
-	sweep(t, map[string][]byte{segmentName(1): segmentOf(1, "one")}, func(f *faulty) {
+	sweep(t, map[string][]byte{SegmentName(1): segmentOf(1, "one")}, func(f *faulty) {
 		l := f.open(Options{SegmentBytes: 30})
 		defer l.Close()
-		require.NoError(t, vfs.ReplaceFile(l.dir, segmentName(2), nil))
+		require.NoError(t, vfs.ReplaceFile(l.dir, SegmentName(2), nil))
 		f.try(func() error { _, err := l.Append([]byte("two")); return err })
 	})
 }
@@ -199,7 +199,7 @@ func TestEveryCallOfARollOverAnOrphanFails(t *testing.T) {
 func TestEveryCallAroundPreparedSegmentsFails(t *testing.T) {
 	const size = zeroChunk + 100
 	files := map[string][]byte{
-		segmentName(1): make([]byte, size+100), segmentName(2): nil,
+		SegmentName(1): make([]byte, size+100), SegmentName(2): nil,
 		checkpointName: appendCheckpoint(nil, 2),
 	}
 	sweep(t, files, func(f *faulty) {
@@ -235,7 +235,7 @@ func TestEveryCallAroundPreparedSegmentsFails(t *testing.T) {
 		if !f.try(func() (err error) { s, err = l.Suspend(); return err }) {
 			return
 		}
-		b, _ := f.disk.DurableFile("wal/" + segmentName(4))
+		b, _ := f.disk.DurableFile("wal/" + SegmentName(4))
 		require.Equal(t, frameBytes("x"), len(b), "a closed segment holds only frames")
 		f.try(func() error {
 			resumed, err := s.Resume(f.dir())

@@ -53,16 +53,16 @@ func TestTruncatedAtEveryByte(t *testing.T) {
 			end = size
 			frames++
 		}
-		r := writeLog(t, map[string][]byte{segmentName(1): whole[:size]})
+		r := writeLog(t, map[string][]byte{SegmentName(1): whole[:size]})
 		requireSame(t, r, append([]string(nil), payloads[:frames]...))
-		require.EqualValues(t, end, len(r.contents()[segmentName(1)]))
+		require.EqualValues(t, end, len(r.contents()[SegmentName(1)]))
 		cuts := eventsOf[TailCut](r)
 		if size == end {
 			require.Empty(t, cuts)
 			continue
 		}
 		require.Len(t, cuts, 1)
-		require.Equal(t, TailCut{File: segmentName(1), Offset: int64(end), Bytes: int64(size - end), Cause: cuts[0].Cause}, cuts[0])
+		require.Equal(t, TailCut{File: SegmentName(1), Offset: int64(end), Bytes: int64(size - end), Cause: cuts[0].Cause}, cuts[0])
 		require.ErrorIs(t, cuts[0].Cause, record.ErrShort)
 	}
 }
@@ -80,7 +80,7 @@ func TestEveryByteFlipped(t *testing.T) {
 		for _, flip := range []byte{0x01, 0x10, 0x80, 0xff} {
 			b := bytes.Clone(whole)
 			b[i] ^= flip
-			r := writeLog(t, map[string][]byte{segmentName(1): b})
+			r := writeLog(t, map[string][]byte{SegmentName(1): b})
 			if h, _ := record.ParseWALHeader(b[lastFrame:]); lastFrame+h.Size() > len(b) {
 				requireSame(t, r, payloads[:5])
 				continue
@@ -91,11 +91,11 @@ func TestEveryByteFlipped(t *testing.T) {
 			}
 			requireLost(t, r, Options{End: 7}, payloads, recordAt(payloads, i))
 			found := eventsOf[Damaged](r)[0]
-			require.Equal(t, segmentName(1), found.File)
+			require.Equal(t, SegmentName(1), found.File)
 			require.LessOrEqual(t, found.Offset, int64(i))
 			require.Greater(t, found.Offset+found.Bytes, int64(i))
 			require.ErrorIs(t, found.Cause, errLaterFrame)
-			require.Contains(t, segmentsOf(r), segmentName(1), "its other records are still needed")
+			require.Contains(t, segmentsOf(r), SegmentName(1), "its other records are still needed")
 		}
 	}
 }
@@ -129,7 +129,7 @@ func TestClassifyTail(t *testing.T) {
 func TestSizeOfTornWrite(t *testing.T) {
 	torn := segmentOf(1, strings.Repeat("x", 2000))[:1500]
 	for _, b := range [][]byte{make([]byte, len(torn)), preparedSegment(torn, 5000)} {
-		r := writeLog(t, map[string][]byte{segmentName(1): b})
+		r := writeLog(t, map[string][]byte{SegmentName(1): b})
 		requireSame(t, r, nil)
 		require.Len(t, eventsOf[TailCut](r), 1)
 		require.EqualValues(t, len(torn), eventsOf[TailCut](r)[0].Bytes)
@@ -137,7 +137,7 @@ func TestSizeOfTornWrite(t *testing.T) {
 }
 
 func TestDirectoriesAreIgnored(t *testing.T) {
-	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "one")})
+	r := writeLog(t, map[string][]byte{SegmentName(1): segmentOf(1, "one")})
 	require.NoError(t, r.dir().Mkdir("backup.wal"))
 	requireSame(t, r, []string{"one"})
 }
@@ -151,7 +151,7 @@ func TestEveryLengthChanged(t *testing.T) {
 		for flip := 1; flip < 256; flip += testsize.Pick(17, 3, 1) {
 			b := bytes.Clone(whole)
 			b[i] ^= byte(flip)
-			files := map[string][]byte{segmentName(1): b}
+			files := map[string][]byte{SegmentName(1): b}
 			_, err := writeLog(t, files).tryOpen(Options{})
 			if err != nil {
 				require.ErrorIs(t, err, errDisproved)
@@ -172,7 +172,7 @@ func TestDamageInEarlierSegment(t *testing.T) {
 	second := segmentOf(7, payloads...)
 	both := append(append([]string(nil), payloads...), payloads...)
 	try := func(first []byte) *rig {
-		return writeLog(t, map[string][]byte{segmentName(1): first, segmentName(7): second})
+		return writeLog(t, map[string][]byte{SegmentName(1): first, SegmentName(7): second})
 	}
 	refused := func(r *rig) {
 		before := r.contents()
@@ -226,31 +226,31 @@ func TestChain(t *testing.T) {
 		{name: "nothing", first: 1, next: 1, checkpoint: 1},
 		{name: "only a checkpoint", files: map[string][]byte{"checkpoint": point(1)}, first: 1, next: 1, checkpoint: 1},
 		{name: "only a later checkpoint", files: map[string][]byte{"checkpoint": point(2)}, cause: errAhead, file: "checkpoint"},
-		{name: "no checkpoint", files: map[string][]byte{segmentName(7): segment(7)}, first: 7, next: 13, checkpoint: 7},
-		{name: "empty checkpoint", files: map[string][]byte{segmentName(7): segment(7), "checkpoint": nil}, first: 7, next: 13, checkpoint: 7},
-		{name: "checkpoint of zeros", files: map[string][]byte{segmentName(7): segment(7), "checkpoint": point(0)}, first: 7, next: 13, checkpoint: 7},
-		{name: "checkpoint of 7 bytes", files: map[string][]byte{segmentName(7): segment(7), "checkpoint": point(9)[:7]}, first: 7, next: 13, checkpoint: 7},
-		{name: "checkpoint at the end", files: map[string][]byte{segmentName(7): segment(7), "checkpoint": point(13)}, first: 7, next: 13, checkpoint: 13},
-		{name: "checkpoint beyond the end", files: map[string][]byte{segmentName(7): segment(7), "checkpoint": point(14)}, cause: errAhead, file: "checkpoint"},
-		{name: "checkpoint below the oldest", files: map[string][]byte{segmentName(7): segment(7), "checkpoint": point(3)}, first: 7, next: 13, checkpoint: 7, lowered: true},
-		{name: "gap", files: map[string][]byte{segmentName(1): segment(1), segmentName(13): segment(13)}, cause: errChain, file: segmentName(13)},
-		{name: "gap below the checkpoint", files: map[string][]byte{segmentName(1): segment(1), segmentName(13): segment(13), "checkpoint": point(14)}, first: 13, next: 19, checkpoint: 14},
-		{name: "damage below the checkpoint", files: map[string][]byte{segmentName(1): {1, 2, 3}, segmentName(7): segment(7), "checkpoint": point(7)}, first: 7, next: 13, checkpoint: 7},
+		{name: "no checkpoint", files: map[string][]byte{SegmentName(7): segment(7)}, first: 7, next: 13, checkpoint: 7},
+		{name: "empty checkpoint", files: map[string][]byte{SegmentName(7): segment(7), "checkpoint": nil}, first: 7, next: 13, checkpoint: 7},
+		{name: "checkpoint of zeros", files: map[string][]byte{SegmentName(7): segment(7), "checkpoint": point(0)}, first: 7, next: 13, checkpoint: 7},
+		{name: "checkpoint of 7 bytes", files: map[string][]byte{SegmentName(7): segment(7), "checkpoint": point(9)[:7]}, first: 7, next: 13, checkpoint: 7},
+		{name: "checkpoint at the end", files: map[string][]byte{SegmentName(7): segment(7), "checkpoint": point(13)}, first: 7, next: 13, checkpoint: 13},
+		{name: "checkpoint beyond the end", files: map[string][]byte{SegmentName(7): segment(7), "checkpoint": point(14)}, cause: errAhead, file: "checkpoint"},
+		{name: "checkpoint below the oldest", files: map[string][]byte{SegmentName(7): segment(7), "checkpoint": point(3)}, first: 7, next: 13, checkpoint: 7, lowered: true},
+		{name: "gap", files: map[string][]byte{SegmentName(1): segment(1), SegmentName(13): segment(13)}, cause: errChain, file: SegmentName(13)},
+		{name: "gap below the checkpoint", files: map[string][]byte{SegmentName(1): segment(1), SegmentName(13): segment(13), "checkpoint": point(14)}, first: 13, next: 19, checkpoint: 14},
+		{name: "damage below the checkpoint", files: map[string][]byte{SegmentName(1): {1, 2, 3}, SegmentName(7): segment(7), "checkpoint": point(7)}, first: 7, next: 13, checkpoint: 7},
 		{
 			name:  "implausible gap",
-			files: map[string][]byte{segmentName(1): nil, segmentName(maxLostRecords + 2): nil},
+			files: map[string][]byte{SegmentName(1): nil, SegmentName(maxLostRecords + 2): nil},
 			cause: errChain,
-			file:  segmentName(1),
+			file:  SegmentName(1),
 		},
-		{name: "overlap", files: map[string][]byte{segmentName(1): segment(1), segmentName(6): segment(6)}, cause: errChain, file: segmentName(6)},
-		{name: "empty last segment", files: map[string][]byte{segmentName(1): segment(1), segmentName(7): nil}, first: 1, next: 7, checkpoint: 1},
-		{name: "only an empty segment", files: map[string][]byte{segmentName(9): nil, "checkpoint": point(9)}, first: 9, next: 9, checkpoint: 9},
+		{name: "overlap", files: map[string][]byte{SegmentName(1): segment(1), SegmentName(6): segment(6)}, cause: errChain, file: SegmentName(6)},
+		{name: "empty last segment", files: map[string][]byte{SegmentName(1): segment(1), SegmentName(7): nil}, first: 1, next: 7, checkpoint: 1},
+		{name: "only an empty segment", files: map[string][]byte{SegmentName(9): nil, "checkpoint": point(9)}, first: 9, next: 9, checkpoint: 9},
 		{name: "leftovers", files: map[string][]byte{
-			segmentName(7): segment(7), "next-segment.prep": make([]byte, 100), "checkpoint.tmp": {1}, segmentName(13) + ".tmp": nil,
+			SegmentName(7): segment(7), "next-segment.prep": make([]byte, 100), "checkpoint.tmp": {1}, SegmentName(13) + ".tmp": nil,
 			"notes.txt": []byte("stay")}, first: 7, next: 13, checkpoint: 7},
-		{name: "misnamed segment", files: map[string][]byte{segmentName(7): segment(7), "13.wal": segment(13)}, cause: errName, file: "13.wal"},
-		{name: "segment with another's name", files: map[string][]byte{segmentName(7): segment(7), segmentName(13): segment(7)}, first: 7, next: 19, checkpoint: 7, lost: 6},
-		{name: "another magic", files: map[string][]byte{segmentName(1): []byte(strings.Repeat("what is this? ", 9))}, first: 1, next: 1, checkpoint: 1},
+		{name: "misnamed segment", files: map[string][]byte{SegmentName(7): segment(7), "13.wal": segment(13)}, cause: errName, file: "13.wal"},
+		{name: "segment with another's name", files: map[string][]byte{SegmentName(7): segment(7), SegmentName(13): segment(7)}, first: 7, next: 19, checkpoint: 7, lost: 6},
+		{name: "another magic", files: map[string][]byte{SegmentName(1): []byte(strings.Repeat("what is this? ", 9))}, first: 1, next: 1, checkpoint: 1},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -316,15 +316,15 @@ func TestLostSectors(t *testing.T) {
 			}
 			files := [][]byte{b, preparedSegment(b, len(b)), preparedSegment(b, len(b)+lead%40), preparedSegment(b, 5000)}
 			for i, file := range files[:min(len(files), testsize.Pick(1, 1, 1+lead%4+lost%2, 4))] {
-				r := writeLog(t, map[string][]byte{segmentName(1): file})
+				r := writeLog(t, map[string][]byte{SegmentName(1): file})
 				l, err := r.tryOpen(Options{})
 				require.NoError(t, err, "%d bytes before, lost sectors %b, file %d", lead, lost, i)
 				require.GreaterOrEqual(t, l.Next(), uint64(2))
 				got, _ := readAll(t, l, 1)
 				require.Equal(t, strings.Repeat("d", lead), got[0])
 				require.NoError(t, l.Close())
-				size := len(r.contents()[segmentName(1)])
-				require.Equal(t, string(whole[:size]), r.contents()[segmentName(1)])
+				size := len(r.contents()[SegmentName(1)])
+				require.Equal(t, string(whole[:size]), r.contents()[SegmentName(1)])
 				if lost != 0 {
 					require.LessOrEqual(t, size, firstLost+vfs.SectorSize)
 				} else {
@@ -341,7 +341,7 @@ func TestHoleFarBackIsDamage(t *testing.T) {
 	payloads := []string{"first", strings.Repeat("y", 2000), strings.Repeat("x", record.MaxWALRecord)}
 	b := segmentOf(1, payloads...)
 	clear(b[512:1024])
-	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{}, payloads, 2)
+	requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b}), Options{}, payloads, 2)
 }
 
 // A payload made of frames with the very next sequence numbers must not stop the log from opening,
@@ -351,7 +351,7 @@ func TestPayloadResemblingFrames(t *testing.T) {
 	whole := segmentOf(1, "one", evil)
 	start := len(segmentOf(1, "one"))
 	for size := start; size < len(whole); size++ {
-		r := writeLog(t, map[string][]byte{segmentName(1): whole[:size]})
+		r := writeLog(t, map[string][]byte{SegmentName(1): whole[:size]})
 		l, err := r.tryOpen(Options{})
 		require.NoError(t, err, "torn at %d", size)
 		require.EqualValues(t, 2, l.Next())
@@ -360,11 +360,11 @@ func TestPayloadResemblingFrames(t *testing.T) {
 	// A corrupt but complete last frame still loses only itself.
 	b := bytes.Clone(whole)
 	b[len(b)-1] ^= 1
-	r := writeLog(t, map[string][]byte{segmentName(1): b})
+	r := writeLog(t, map[string][]byte{SegmentName(1): b})
 	requireLost(t, r, Options{}, []string{"one", evil}, 2)
 	// So does one with a real frame after it.
 	b = record.AppendWALFrame(b, 3, []byte("real"))
-	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{}, []string{"one", evil, "real"}, 2)
+	requireLost(t, writeLog(t, map[string][]byte{SegmentName(1): b}), Options{}, []string{"one", evil, "real"}, 2)
 }
 
 // The only payload that can fake a corrupt length is one whose prefix was crafted to have the
@@ -376,11 +376,11 @@ func TestForgedProofIsRefused(t *testing.T) {
 	forgeCRC(evil, len("abcd")+len(segmentOf(3, "three")), crc32.ChecksumIEEE(evil[:4]))
 	whole := segmentOf(1, "one")
 	whole = record.AppendWALFrame(whole, 2, evil)
-	r := writeLog(t, map[string][]byte{segmentName(1): whole[:len(whole)-2]})
+	r := writeLog(t, map[string][]byte{SegmentName(1): whole[:len(whole)-2]})
 	_, err := r.tryOpen(Options{})
 	require.ErrorIs(t, err, errLaterFrame)
 	require.ErrorIs(t, err, errDisproved)
-	r = writeLog(t, map[string][]byte{segmentName(1): whole})
+	r = writeLog(t, map[string][]byte{SegmentName(1): whole})
 	requireSame(t, r, []string{"one", string(evil)})
 }
 
@@ -458,11 +458,11 @@ func TestInspectRestOfAShrunkFile(t *testing.T) {
 func TestParseSegmentName(t *testing.T) {
 	for _, name := range []string{"", ".wal", "1.wal", "+0000000000000000001.wal", "-0000000000000000001.wal", "0000000000000000000x.wal",
 		"00000000000000000001", "000000000000000000001.wal", "00000000000000000001.wal.tmp", "99999999999999999999.wal", "0_00000000000000001a.wal"} {
-		_, ok := parseSegmentName(name)
+		_, ok := ParseSegmentName(name)
 		require.False(t, ok, name)
 	}
 	for _, first := range []uint64{0, 1, 1<<64 - 1} {
-		got, ok := parseSegmentName(segmentName(first))
+		got, ok := ParseSegmentName(SegmentName(first))
 		require.True(t, ok)
 		require.Equal(t, first, got)
 	}
@@ -491,7 +491,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add([]byte("NWAL\x00\xff\xff\xff\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00NWAL"), []byte{0})
 	f.Add(make([]byte, 2000), []byte{})
 	f.Fuzz(func(t *testing.T, segment, point []byte) {
-		files := map[string][]byte{segmentName(1): segment}
+		files := map[string][]byte{SegmentName(1): segment}
 		if len(point) > 0 {
 			files[checkpointName] = point
 		}
@@ -522,7 +522,7 @@ func FuzzOpen(f *testing.F) {
 		require.NoError(t, l.Close())
 		kept := segmentOf(1, got...)
 		require.True(t, bytes.HasPrefix(segment, kept), "nothing is invented")
-		require.Equal(t, string(kept), r.contents()[segmentName(1)])
+		require.Equal(t, string(kept), r.contents()[SegmentName(1)])
 		requireSame(t, r, got)
 	})
 }

@@ -30,7 +30,7 @@ func TestUnreadablePageIsDamageAnywhere(t *testing.T) {
 				_, err := l.Append(bytes.Repeat([]byte("x"), frame-minFrame+1))
 				require.NoError(t, err)
 			}
-			info, err := dir.Stat(segmentName(1))
+			info, err := dir.Stat(SegmentName(1))
 			require.NoError(t, err)
 			require.NoError(t, l.Close())
 			require.True(t, m.Spoil("wal", disk.Ino(info.ID.Inode), page*vfs.PageSize))
@@ -83,7 +83,7 @@ func TestSegmentWithABadSectorIsRemoved(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.NoError(t, l.SetCheckpoint(l.Next()))
-		info, err := dir.Stat(segmentName(1))
+		info, err := dir.Stat(SegmentName(1))
 		require.NoError(t, err)
 		require.NoError(t, l.Close())
 		require.True(t, m.Spoil("wal", disk.Ino(info.ID.Inode), 0))
@@ -102,6 +102,6 @@ func TestSegmentWithABadSectorIsRemoved(t *testing.T) {
 		failingLater = watch.Failing()
 	})
 	require.NoError(t, world.Run(time.Hour))
-	require.Equal(t, []string{segmentName(1)}, failingAtFirst)
+	require.Equal(t, []string{SegmentName(1)}, failingAtFirst)
 	require.Empty(t, failingLater)
 }

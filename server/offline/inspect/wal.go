@@ -211,7 +211,7 @@ func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, siblings []vfs.Inf
 		x.note(n, -1, "renamed",
 			"the file does not have a segment name, so its first record is unknown",
 			fmt.Sprintf("Using record %d from the first frame.", first))
-		name = fmt.Sprintf("%020d.wal", first)
+		name = wal.SegmentName(first)
 		d, siblings, facts = alias{d, name, n.Name}, nil, walFacts{}
 	}
 	if !has(siblings, name) { // a running server may also have just removed the file

@@ -130,7 +130,7 @@ func (f files) createWAL() error {
 
 // createSegment creates an empty segment, which package wal takes as consent to skip its records.
 func (f files) createSegment(dir string, first uint64) error {
-	file, err := f.root.Create(fmt.Sprintf("%s/%020d.wal", dir, first))
+	file, err := f.root.Create(path.Join(dir, wal.SegmentName(first)))
 	if err != nil {
 		return err
 	}
