@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -85,7 +86,7 @@ func (c *checker) linkOf(child *topic) (parent *topic, asked time.Duration, isOn
 	for i := range child.versions {
 		v := &child.versions[i]
 		if v.Parent != "" && v.Parent != previous {
-			parent, asked, links = c.topics[v.Parent], v.Start, links+1
+			parent, asked, links = c.topics[v.Parent], cmp.Or(v.AttachStart, beginning), links+1
 		}
 		previous = v.Parent
 	}

@@ -127,7 +127,7 @@ func TestOnlyFailuresCount(t *testing.T) {
 // REP-05, REP-07
 func TestPlacesOfCopies(t *testing.T) {
 	parent, child := topicOf(Tracked, 3), topicOf(Tracked, 3)
-	child.Name, child.Parent, child.Start, child.End = "kid", "t", 5*time.Second, 5*time.Second
+	child.Name, child.Parent, child.AttachStart = "kid", "t", 5*time.Second
 	const shared = "6 produce a; 6 produce b; 7 deliver a offset=2; 8 deliver b offset=2"
 	judgeAll(t, 3, []Topic{parent, child},
 		situation{"REP-05", shared},

@@ -88,6 +88,8 @@ type Topic struct {
 	// Parent is the topic that this one is a child of, and ParentDelay the delay of that link.
 	Parent      string        `json:"parent,omitempty"`
 	ParentDelay time.Duration `json:"parent_delay,omitempty"`
+	// AttachStart is when that link was first requested. It is optional.
+	AttachStart time.Duration `json:"attach_start,omitempty"`
 
 	Limits
 }

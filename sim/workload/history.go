@@ -49,6 +49,9 @@ type settingsLog struct {
 	// seen has the incarnations that some look has found. One that was created and replaced between
 	// two looks is missing, and the history has no purge for it.
 	seen map[engine.Incarnation]bool
+	// attaches has, by child, when its attach was first requested. That fixes the child's first
+	// message, perhaps long before the metadata changes.
+	attaches map[string]time.Duration
 }
 
 // metadataChange is the position of an edit in History.Topics, or of a purge in History.Calls.
@@ -71,7 +74,7 @@ func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
 		h.CrashWindow, h.PowerLossWindow = r.plan.Tick, r.plan.Tick+r.plan.Interval
 		h.Compresses = r.plan.Codec != engine.CodecNone
 		h.current, h.revivals = map[string]history.Topic{}, map[engine.Incarnation]int{}
-		h.seen = map[engine.Incarnation]bool{}
+		h.seen, h.attaches = map[engine.Incarnation]bool{}, map[string]time.Duration{}
 		r.recorders = append(r.recorders, h)
 	}
 	h := r.recorders[len(r.recorders)-1]
@@ -252,7 +255,7 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 		v.Backoff = append(v.Backoff, time.Duration(pause)*ms)
 	}
 	if link, found := s.Link(v.Parent, t.Name); found {
-		v.ParentDelay = time.Duration(link.DelayMs) * ms
+		v.ParentDelay, v.AttachStart = time.Duration(link.DelayMs)*ms, h.attaches[t.Name]
 	}
 	// A topic that runs out of room for IDs may deliver a duplicate within the window. The history
 	// cannot tell when that happens, so it is given the window only if there is room for every
@@ -263,6 +266,9 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 	}
 	return v
 }
+
+// attaching is called before each request to attach a child.
+func (h *recorder) attaching(child string) { h.attaches[child] = cmp.Or(h.attaches[child], h.now()) }
 
 // drained records that the clients have consumed the topics until nothing more came.
 func (h *recorder) drained(topics ...string) {

@@ -108,3 +108,35 @@ func TestDamageIsSkippedAndReported(t *testing.T) {
 		}
 	}
 }
+
+// Each of these has failed although the product was right.
+func TestNoFalseAlarms(t *testing.T) {
+	for name, text := range map[string]string{
+		"a child of a dead-letter topic": `
+			topic dead --durable-leases
+			topic kid --parent dead
+			topic t --dead-letter dead --max-deliveries 1
+			produce t a
+			consume t
+			nack a
+			drain kid`,
+		"a leader that is cut off long after one of its links": `
+			nodes 3
+			topic t --replicas 3 --visibility 60s
+			produce t a
+			consume t
+			cut owner other
+			sleep 5s
+			cut owner
+			ack a --via owner &
+			sleep 5s`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, err := scenario.Parse("", text)
+			require.NoError(t, err)
+			for seed := range uint64(3) {
+				require.NoError(t, Run(Playing(&scenario.Run{Scenario: s, Seed: seed + 1})).Err)
+			}
+		})
+	}
+}

@@ -170,6 +170,7 @@ func (p *player) create(st *scenario.Step, res *scenario.Result) {
 }
 
 func (p *player) attach(st *scenario.Step, n *node) error {
+	n.history.attaching(st.Topic)
 	attached := func() {}
 	switch {
 	case p.referee != nil && st.Remote:

@@ -89,6 +89,7 @@ func (r *replicasRun) checkNoGroups(before, after *metastore.State) {
 // attach makes one attempt to link a child. It describes the failure, or returns "".
 func (r *replicasRun) attach(k *check.ReplicaChild) string {
 	k.Asked = min(k.Asked, r.e.Now())
+	r.recorders[0].attaching(k.Name)
 	n := r.anyNode()
 	err := n.try("attach", func(b *clusternode.Node) error {
 		if k.Remote {
