@@ -141,7 +141,7 @@ func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) 
 
 	end = min(end, int64(len(old.records)))
 	successor := newPart(old.key, old.topic)
-	successor.since = a.Since
+	successor.since, successor.wasFair = a.Since, old.wasFair
 	successor.records = slices.Clone(old.records[:end])
 	successor.model = old.model.Successor(end, old.flipped)
 	if old.flipped {

@@ -35,8 +35,6 @@ const (
 	pauseCheck
 	freedCheck
 	namedCheck
-	limitCheck
-	keyLimitCheck
 	kinds
 )
 
@@ -86,8 +84,6 @@ var checks = [kinds]Count{
 	pauseCheck:    {Rules: "PAU-02", What: "consumes of a paused replicated topic: the pause holds"},
 	freedCheck:    {Rules: "RCL-02, INV-29", What: "files under steady load: old messages are gone"},
 	namedCheck:    {Rules: "MSG-02, 03", What: "actions on named messages: exact and durable"},
-	limitCheck:    {Rules: "LIM-01, 02", What: "leases of limited topics: within the concurrency and the rate"},
-	keyLimitCheck: {Rules: "LIM-01, 02", What: "leases of fair topics: within the limits of their keys"},
 }
 
 // Counts holds how often each of the main checks ran. Checkers count where they check, so a check

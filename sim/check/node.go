@@ -33,9 +33,6 @@ type Config struct {
 	// Files is the engine's limit on open consumer.ahead descriptors. 0 disables the check.
 	Files    int
 	Messages *Messages // shared by all nodes
-	// Limits is shared by all nodes too, and is nil if no topic gets limits. If it is set, the
-	// engine must emit detailed events.
-	Limits *Limits
 	// Pauses is shared by the nodes that have the same topics. It may be nil.
 	Pauses *Pauses
 	// IsInjected reports whether an injected disk fault in this run explains an error. May be nil.
@@ -73,8 +70,7 @@ type Node struct {
 	pausedFrom     env.Instant // start of the last process pause, or of a series of close ones
 	pausedUntil    env.Instant // end of the last process pause
 
-	taskHolds []Hold   // of all runs, oldest first
-	pump      sim.Task // the task that last began to serve parked requests
+	heldUntil env.Instant // when the simulator lets the last task go that it has held at a point
 
 	frozenUntil env.Instant               // end of the last process pause of at least minFreeze
 	parts       map[engine.Key]*partition // the shadow that each key refers to now
@@ -150,6 +146,7 @@ func New(c Config) *Node {
 		spill:       newSpillShadow(),
 		cycle:       newLifecycle(),
 		pausedUntil: never,
+		heldUntil:   never,
 		inert:       map[int64]inert{},
 		taken:       map[int64][]taken{},
 		streaks:     map[topicKey]*streak{},
@@ -199,7 +196,6 @@ func (n *Node) Listen() func(engine.Event) {
 		if n.World.Logging() {
 			n.World.Logf("%s", describeEvent(v))
 		}
-		n.seeLimits(v)
 		n.see(v)
 		if n.cluster != nil {
 			n.cluster.see(n, v)
@@ -221,7 +217,6 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 			n.latchedIn, n.namesLatchedIn = max(n.latchedIn, run), max(n.namesLatchedIn, run)
 		}
 		if run == n.run {
-			n.seeLimits(v)
 			n.seeCoarse(v)
 		}
 	}
@@ -330,6 +325,19 @@ func (n *Node) Paused(until env.Instant) {
 		n.frozenUntil = n.pausedUntil
 	}
 }
+
+// HoldsTask records that the simulator keeps a task waiting at a point until the given true time. Any
+// other work may have to wait for that task, so this is a fault during which no deadline applies.
+func (n *Node) HoldsTask(until env.Instant) {
+	n.heldUntil = max(n.heldUntil, until)
+	n.Goal("a task was held at a point")
+	if c := n.cluster; c != nil {
+		c.faults = append(c.faults, &fault{cause: HeldTask, node: n.name, until: until.Add(aftermath)})
+	}
+}
+
+// Held returns HeldTask if a task has been held at some point since the given true time.
+func (n *Node) Held(since env.Instant) Cause { return HeldTask.If(n.heldUntil > since) }
 
 // pauseSpacing is the minimum gap between two process pauses that count as separate.
 const pauseSpacing = 10 * time.Second

@@ -71,8 +71,9 @@ type partition struct {
 	// reopened is the log's end if reopening it revealed more records, and otherwise -1.
 	reopened int64
 
-	gone     bool           // its incarnation is durably removed
-	ended    bool           // it was removed or has moved, though the node may not know yet
+	gone     bool // its incarnation is durably removed
+	ended    bool // it was removed or has moved, though the node may not know yet
+	wasFair  bool
 	succeeds bool           // it has a predecessor of the same name, whose last commit may be reported late
 	dropped  bool           // the engine has discarded its in-memory state
 	stranded bool           // the committer has abandoned it

@@ -81,7 +81,7 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 			continue
 		}
 		limit := p.model.Visibility + time.Second + n.slack()
-		since := max(p.movedAt, int64(n.booted), int64(n.pausedUntil), n.pacedUntil(p))
+		since := max(p.movedAt, int64(n.booted), int64(n.pausedUntil))
 		if quiet := time.Duration(int64(asked) - since); quiet > limit+maxDrift(limit) {
 			return model.Violate("INV-24",
 				"%s %s/%d: a consume found nothing after the partition had been quiet for %v; the frontier is %d, the high watermark %d, %d leases, %d acked ahead",
@@ -100,11 +100,9 @@ func (n *Node) Waited(asked env.Instant, wait time.Duration, fault Cause) error 
 	waited := n.World.Now().Sub(asked)
 	drift := maxDrift(wait) + time.Microsecond
 	tooShort := waited < wait-drift
-	task := n.World.Current() // some consumers call the engine themselves
-	held := n.HeldFor(asked, func(h Hold) bool { return h.Task == task || h.delaysConsumes() })
 	excess := waited - (wait + drift + late + n.slack())
 	tooLong := excess > 0 && !n.Waive(WrongWait, cmp.Or(
-		HeldTask.If(excess <= held),
+		n.Held(asked),
 		Down.If(!n.serving || n.closing || asked < n.booted),
 		Paused.If(asked < n.pausedUntil),
 		fault))
@@ -207,7 +205,6 @@ func (n *Node) closedLog(v engine.Event) {
 		case segment.Closed:
 			p.openLogs = max(0, p.openLogs-1)
 			p.logClosed = p.openLogs == 0
-			n.markAwaitedHolds(p)
 		case segment.Recovered:
 			if p.openLogs > 0 {
 				n.failPart(p, model.Violate("LOG-25",

@@ -132,6 +132,7 @@ func (n *Node) limitsSet(v event.LimitsSet) {
 	p.topic.MaxInFlight = int32(v.MaxInFlight)
 	p.topic.MaxAckedAhead = int32(v.MaxAckedAhead)
 	p.topic.Limits = v.Limits
+	p.wasFair = p.wasFair || v.Limits.Fair
 	n.failPart(p, n.capsHold(p))
 }
 

@@ -196,7 +196,7 @@ func (n *Node) watcherHoldLapsed() error {
 		Paused.If(n.pausedUntil > since),
 		Down.If(!n.up(since)),
 		DiskSlow.If(n.Machine.DiskStalledUntil() > since),
-		HeldTask.If(n.HeldFor(since, Hold.delaysConsumes) > 0),
+		n.Held(since),
 		Delays.If(n.Starve >= waitqueue.HoldTime/4))
 	if c := n.cluster; c != nil {
 		fault = cmp.Or(fault, n.Interruption(since), c.Cause(since))

@@ -573,10 +573,8 @@ func (n *Node) checkOnTime(p *partition, waits bool) {
 
 // due returns the message that a consumer of p is owed, and since when.
 func (n *Node) due(p *partition) (offset, since int64, ok bool) {
-	withheld := func(offset int64) bool {
-		return n.waitsForPlace(p, offset) || n.now() < n.keyPacedUntil(p, offset)
-	}
-	return p.model.Due(int(p.topic.MaxInFlight), n.time(), withheld)
+	offset, since, ok = p.model.Due(int(p.topic.MaxInFlight), n.time())
+	return offset, since, ok && !n.isLimited(p)
 }
 
 func (n *Node) waiveLateness(p *partition) bool {
@@ -587,29 +585,16 @@ func (n *Node) waiveLateness(p *partition) bool {
 // over a message that was due (RTY-07).
 func (n *Node) emptyTracked(p *partition, asked int64) error {
 	offset, since, due := n.due(p)
-	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil), n.pacedUntil(p))
-	if due {
-		since = max(since, n.keyPacedUntil(p, offset))
-	}
+	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil))
 	late := time.Duration(asked - since)
 	limit := onTime + n.slack()
 	if !due || late <= limit || n.waiveLateness(p) {
 		return nil
 	}
-	if late-n.spillHeldFor(p, since, asked) <= limit && n.Waive(LateDelivery, HeldTask) {
+	if n.Waive(LateDelivery, n.Held(env.Instant(since))) {
 		return nil
 	}
 	return model.Violate("RTY-07",
 		"%s %s/%d: a consume found nothing, although offset %d had been due for %v",
 		model.Node(n.name), p.key.Topic, p.key.Partition, model.Offset(offset), late)
-}
-
-// spillHeldFor returns for how long between two true times a spill of p's ledger may have waited
-// for a held task.
-func (n *Node) spillHeldFor(p *partition, from, until int64) time.Duration {
-	if p.model.HW <= int64(n.Messages.entries) { // too few messages for a spill
-		return 0
-	}
-	delays := func(h Hold) bool { return h.delaysSpills(p) }
-	return n.HeldFor(env.Instant(from), delays) - n.HeldFor(env.Instant(until), delays)
 }

@@ -80,7 +80,6 @@ func (n *Node) seeWaiter(v engine.Event) {
 		n.checked[waiterCheck]++
 		n.fail(n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).serve(v.Waiter, v.Err))
 	case event.PumpPass:
-		n.pump = n.World.Current()
 		s := n.waitersOf(v.Topic, v.Incarnation)
 		s.pass = s.joined
 		clear(s.tried)
@@ -309,5 +308,5 @@ func (n *Node) ConsumeReturned(monotonic env.Instant) {
 // delivers reports whether the partition must offer its messages. It follows the settings that the
 // node has announced, so the checks on waiters apply again from the moment of a resume (PAU-03).
 func (n *Node) delivers(p *partition) bool {
-	return n.serves(p) && !n.topicOf(p).DeliveryPaused && n.now() >= n.pacedUntil(p)
+	return n.serves(p) && !n.topicOf(p).DeliveryPaused && !n.isLimited(p)
 }

@@ -70,7 +70,6 @@ const (
 	LateCursor    Deviation = "late cursor"
 	WrongWait     Deviation = "consume waited too long or too briefly"
 	SlowProduce   Deviation = "slow produce"
-	SlowAck       Deviation = "slow ack"
 	LongFreeze    Deviation = "partition frozen too long"
 	UnwantedMove  Deviation = "move to a leaving member not cancelled"
 )
@@ -119,8 +118,6 @@ const (
 	UncheckedDelivery  Deviation = "unchecked delivery"
 	UncheckedReplay    Deviation = "unchecked replay"
 	UncheckedSupply    Deviation = "unchecked size and fairness of a response"
-	UncheckedRate      Deviation = "rate checked at one node only"
-	UncheckedFlood     Deviation = "unchecked wait behind other keys"
 	UncheckedFiles     Deviation = "unchecked files"
 	UncheckedDeadline  Deviation = "unchecked deadline of background work"
 )
@@ -164,7 +161,6 @@ const (
 	memberDead       Cause = "a member was marked dead"
 	ownerUnconfirmed Cause = "owner restarted without a quorum"
 	ownerStopping    Cause = "its owner was stopping"
-	deposedLeader    Cause = "deposed leader"
 	clockSetForward  Cause = "wall clock set forward"
 	clockStepped     Cause = "wall clock stepped"
 )
@@ -210,7 +206,6 @@ const (
 // What operators, settings and the design of Narad permit.
 const (
 	TopicSwitched    Cause = "topic was plain until just then"
-	TopicChurn       Cause = "topics change during the run"
 	LastRaftFile     Cause = "last file of a log that gets no more entries"
 	topicRemoved     Cause = "topic deleted or purged"
 	topicReplaced    Cause = "provisional message, topic replaced"
@@ -223,7 +218,6 @@ const (
 	retentionRaised  Cause = "retention just raised"
 	leaseAlmostOver  Cause = "received at the end of its lease"
 	leaseInterrupted Cause = "lease interrupted by a stop or a move"
-	readAheadFull    Cause = "read-ahead of a fair partition full"
 	skippedTurn      Cause = "skipped turn in a topic with two partitions"
 	sharedFlush      Cause = "syncs share one flush"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Each line of list has a point's name, the words of its [Delays], and a sentence about it.
+// Each line of list has a point's name and a sentence about it.
 //
 //go:embed points.txt
 var list string
@@ -17,18 +17,12 @@ var list string
 func All() iter.Seq2[string, string] {
 	return func(yield func(name, about string) bool) {
 		for line := range strings.Lines(list) {
-			name, _, about := split(line)
+			name, about, _ := strings.Cut(strings.TrimSpace(line), " | ")
 			if !yield(name, about) {
 				return
 			}
 		}
 	}
-}
-
-func split(line string) (name, delays, about string) {
-	name, rest, _ := strings.Cut(strings.TrimSpace(line), " | ")
-	delays, about, _ = strings.Cut(rest, " | ")
-	return name, delays, about
 }
 
 // Names returns the names of all points.

@@ -5,14 +5,12 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/sim/check"
 )
 
 // In some seeds, an operator sets, changes and removes the limits of topics during the traffic:
 // the concurrency and the rate of a topic or of each key, and the topic's size. The limits are low
-// enough for the traffic to reach them. check.Limits checks that no lease exceeds one (LIM-01,
-// LIM-02), and package history judges the size limit (LIM-09). The operator removes all limits
-// before the drain, which would otherwise be too slow.
+// enough for the traffic to reach them, and the history judges them (LIM-01, LIM-02, LIM-09). The
+// operator removes all limits before the drain, which would otherwise be too slow.
 
 func init() {
 	register(func(r *run) bool { return r.plan.Throttles }, func(r *run) part {
@@ -139,22 +137,7 @@ func noLimits() engine.TopicPatch {
 //
 // Its methods take the node whose topics they change. In a cluster all nodes share their topics, so
 // each request goes to a random node instead.
-type throttler struct {
-	run *run
-	// checker is shared by all nodes, because a limit applies to the whole topic. It is nil in a
-	// run without limits.
-	checker *check.Limits
-}
-
-// newThrottler returns the throttler of a run whose plan is final.
-func newThrottler(r *run) *throttler {
-	t := &throttler{run: r}
-	if r.plan.Throttles {
-		t.checker = &check.Limits{Now: r.w.Now, IsDeposed: r.isDeposed}
-		r.counted = append(r.counted, t.checker.Checks)
-	}
-	return t
-}
+type throttler struct{ run *run }
 
 // changeLoop makes its first change early, so that most of the traffic runs under limits. Later
 // changes are far apart, because a rate can be checked only while it stays the same.

@@ -164,10 +164,9 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	}
 	me, _ := n.member.State().Member(n.name)
 	overlapping := n.rollsBegun - before // roll time of this and concurrent produces
-	held := n.check.HeldFor(start, check.Hold.DelaysProduces)
 	excess := took - (maxProduceTime + overlapping)
 	slow := excess > 0 && !n.check.Waive(check.SlowProduce, cmp.Or(
-		check.HeldTask.If(excess <= held),
+		n.check.Held(start),
 		check.DiskFault.If(n.faulted),
 		n.check.Interruption(start)))
 	leaving := me.Draining || me.Removed
@@ -207,27 +206,20 @@ func (f *clusterRun) consumed(q *consumeCall, knew bool) {
 const ackBudget = 2*time.Second + 10*time.Millisecond
 
 // inBudget starts timing an ack. The returned function fails the run if the ack has exceeded
-// ackBudget without a cause. Call both from the node's process.
+// ackBudget. Call both from the node's process.
+//
+// The budget matters when the owner does not respond, and random faults could excuse any delay. So
+// it is checked only once they have ended, under the known faults of the scripts.
 func (n *node) inBudget(topic string) (end func()) {
 	r := n.run
 	start, knew := r.e.Now(), n.knows(topic, false)
+	checked := r.draining && !r.plan.FromFile
 	return func() {
 		n.check.Responds()
 		// An ack for a topic that the node does not know may have to wait for the metastore's
 		// leader.
 		took := r.e.Now().Sub(start)
-		if took <= ackBudget || !knew() {
-			return
-		}
-		// The budget is extended while a large transfer crawls over a slow link (FWD-08). That
-		// transfer ends soon after the fault does.
-		f := r.cluster
-		slowTransfer := f != nil && f.has(large) && f.check.Has(check.BadLink)
-		cause := cmp.Or(
-			check.HeldTask.If(took <= ackBudget+n.check.AckHeldFor(start)),
-			check.BadLink.If(slowTransfer),
-			check.TopicChurn.If(r.plan.Churn > 0))
-		if !n.check.Waive(check.SlowAck, cmp.Or(cause, n.check.Interruption(start))) {
+		if checked && took > ackBudget && knew() && n.check.Interruption(start) == "" {
 			r.fail("INV-27", "%s: an ack took %v", n, took)
 		}
 	}

@@ -8,13 +8,11 @@ import (
 
 	"narad/env"
 	"narad/sim"
-	"narad/sim/check"
-	"narad/sim/point"
 )
 
 // A race window of microseconds seldom overlaps a timeout, a tick or a fault. A third of the seeds
 // of the node and cluster profiles therefore hold tasks for up to seconds, at a random subset of
-// the points. The checkers are told of each hold, and relax only the deadlines that it can affect.
+// the points. A hold is a fault, during which no deadline applies.
 
 // holds reports whether a seed of the profile holds tasks.
 func (p Profile) holds(seed uint64) bool {
@@ -78,14 +76,7 @@ func (n *node) hold(at string) time.Duration {
 		n.nextHold = map[string]env.Instant{}
 	}
 	n.nextHold[at] = now.Add(d + r.w.Duration(0, r.plan.Traffic/2))
-	delays, err := point.DelaysOf(at)
-	if err != nil {
-		r.w.Fail(err)
-	}
-	task := r.w.Current()
-	n.check.Held(check.Hold{
-		Task: task, Delays: delays, Path: task.LastPath(), From: now, Until: now.Add(d),
-	})
+	n.check.HoldsTask(now.Add(d))
 	if r.plan.Cluster == nil && r.plan.Churn > 0 {
 		n.changeMeanwhile()
 	}

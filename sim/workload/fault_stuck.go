@@ -158,10 +158,10 @@ const recoveryTime = 4 * time.Second
 
 // mayBeUnplaced reports whether a purged topic may still lack its new directory, because a disk
 // fault failed the rename that puts it in place. The retry of that rename waits for other topic
-// changes. If one of those was held at a point, the directory may still be missing after
+// changes. If a task was held at a point, the directory may still be missing after
 // recoveryTime.
 func (n *node) mayBeUnplaced() bool {
-	return n.faulted || (n.recovered && n.check.ChangesHeldSince(n.run.w.Now().Add(-recoveryTime)))
+	return n.faulted || (n.recovered && n.check.Held(n.run.w.Now().Add(-recoveryTime)) != "")
 }
 
 // recovers waits until no delayed response can still report the disk failure. From then on the node

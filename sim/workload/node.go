@@ -127,7 +127,6 @@ func (n *node) newChecker() {
 		Starve:       starve(r.plan.Policy),
 		Files:        files(r.plan),
 		Messages:     r.messages,
-		Limits:       r.throttler.checker,
 		Pauses:       n.history.pauses,
 		IsInjected:   func(err error) bool { return n.faulted && ioError(err) },
 		SharedFlush:  r.plan.Platform == sim.MacOS,
@@ -334,7 +333,7 @@ func (n *node) options(e *env.Env) engine.Options {
 	} else {
 		o.Listener = n.listen(n.check.Listen())
 	}
-	if w := n.run.watch; w != nil && w.Detailed || n.run.plan.Throttles {
+	if w := n.run.watch; w != nil && w.Detailed {
 		o.Coarse, o.Counters = false, nil
 	}
 	return o

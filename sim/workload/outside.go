@@ -28,7 +28,6 @@ type outside struct {
 	disks check.Majority
 
 	leading map[*node][]int // the groups that each node believes that it leads
-	newest  map[int]*node   // the last node that began to lead each group
 }
 
 // observe adds the listeners for a member whose checker gets only coarse events.
@@ -71,7 +70,6 @@ func (n *node) seeGroup(v group.Event) {
 	case group.Voted:
 		r.verify(r.disks.Voted(n.m, v))
 	case group.Leading:
-		r.newest[v.Group] = n
 		r.leading[n] = append(r.leading[n], v.Group)
 	case group.SteppedDown:
 		r.leading[n] = slices.DeleteFunc(r.leading[n], func(g int) bool { return g == v.Group })
@@ -82,13 +80,6 @@ func (n *node) seeGroup(v group.Event) {
 			r.fail("REP-02", "%s has given up a Raft log that nothing has damaged: %v", n, v.Err)
 		}
 	}
-}
-
-// isDeposed reports whether a node has yet to find out that one of its groups has a newer leader.
-func (r *run) isDeposed(name string) bool {
-	return slices.ContainsFunc(r.nodes, func(n *node) bool {
-		return n.name == name && slices.ContainsFunc(r.leading[n], func(g int) bool { return r.newest[g] != n })
-	})
 }
 
 // producing is called before one attempt to produce a batch. If the topic is replicated, it looks

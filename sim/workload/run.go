@@ -292,7 +292,7 @@ func newRun(o Options) *run {
 		watch:    o.Watch,
 	}
 	r.unordered = o.unordered
-	r.leading, r.newest = map[*node][]int{}, map[int]*node{}
+	r.leading = map[*node][]int{}
 	r.counted = append(r.counted, r.disks.Checks)
 
 	if o.play != nil {
@@ -306,7 +306,7 @@ func newRun(o Options) *run {
 	r.stretch(o)
 	r.dropTopics()
 	r.plan = o.Limits.cut(r.plan)
-	r.throttler = newThrottler(r)
+	r.throttler = &throttler{r}
 	if r.plan.Tracked.Entries > 0 {
 		r.messages.Track(r.plan.Tracked.Entries)
 	}
