@@ -23,6 +23,12 @@ import (
 // All times here come from the committer's events and are on its own clock, so no tolerance for
 // drift is needed.
 
+// cadenceChecker checks that the committer keeps its schedule.
+type cadenceChecker struct {
+	*Node
+	state cadence
+}
+
 // cadence tracks the committer during one run.
 type cadence struct {
 	run          int
@@ -57,12 +63,12 @@ type warning struct {
 // checkDescriptors checks the limit on open descriptors of consumer.ahead. The committer may exceed
 // it for a single operation, so it is checked at quiescence, when every such one-off descriptor
 // must have been closed (COM-33).
-func (n *Node) checkDescriptors() {
-	handles := n.Machine.Disk().Held(committer.AheadFile)
-	if n.Files > 0 && handles > n.Files {
-		n.fail(model.Violate("INV-32",
+func (ck *cadenceChecker) checkDescriptors() {
+	handles := ck.Machine.Disk().Held(committer.AheadFile)
+	if ck.Files > 0 && handles > ck.Files {
+		ck.fail(model.Violate("INV-32",
 			"at quiescence, %d descriptors for %s are open; the limit is %d (COM-33)",
-			handles, committer.AheadFile, n.Files))
+			handles, committer.AheadFile, ck.Files))
 	}
 }
 
@@ -72,21 +78,21 @@ const warnEvery = time.Minute
 // due reports whether the rate limit allows the warning at the given time.
 func (w *warning) due(at env.Instant) bool { return !w.given || at.Sub(w.last) >= warnEvery }
 
-// seeCadence checks a committer event.
-func (n *Node) seeCadence(v committer.Event) {
-	c := &n.cadence
-	if c.run != n.run {
-		*c = cadence{run: n.run, outs: map[base.Key]*pendingWriteout{}, phases: c.phases}
+// see checks a committer event.
+func (ck *cadenceChecker) see(v committer.Event) {
+	c := &ck.state
+	if c.run != ck.run {
+		*c = cadence{run: ck.run, outs: map[base.Key]*pendingWriteout{}, phases: c.phases}
 	}
 	if _, other := v.(committer.Forgotten); !other {
-		n.checkWarning(v)
+		ck.checkWarning(v)
 	}
 	switch v := v.(type) {
 	case committer.Primed:
-		n.checkNoOverlap(v.Key, v.Start, c.lastWriteout)
+		ck.checkNoOverlap(v.Key, v.Start, c.lastWriteout)
 		c.lastEnd = max(c.lastEnd, v.End)
 		if errors.Is(v.Err, fs.ErrNotExist) && strings.Contains(v.Err.Error(), "open directory") {
-			n.fail(model.Violate("COM-45",
+			ck.fail(model.Violate("COM-45",
 				"the committer is retrying %v although its directory is gone: %v", v.Key, v.Err))
 		}
 		if v.Err == nil {
@@ -102,10 +108,10 @@ func (n *Node) seeCadence(v committer.Event) {
 			o.oldest = v.SnapshotAt
 		}
 	case committer.WrittenOut:
-		n.checkNoOverlap(v.Key, v.Start, c.lastEnd)
+		ck.checkNoOverlap(v.Key, v.Start, c.lastEnd)
 		c.lastEnd = max(c.lastEnd, v.End)
 		c.lastWriteout = c.lastEnd
-		n.checkTurn(v)
+		ck.checkTurn(v)
 		o := c.out(v.Key)
 		o.retry = v.Err != nil
 		o.tried = c.ticks
@@ -114,15 +120,15 @@ func (n *Node) seeCadence(v committer.Event) {
 		}
 	case committer.Evicted:
 		if c.out(v.Key).unsynced { // COM-34
-			n.fail(model.Violate("COM-34",
+			ck.fail(model.Violate("COM-34",
 				"descriptor for %v closed before its window was durable", v.Key))
 		}
 	case committer.Forgotten, committer.Abandoned:
 		delete(c.outs, keyOf(v))
 	case committer.TickDone:
-		n.checkOverdue(v)
+		ck.checkOverdue(v)
 		c.ticks++
-		n.ticked(v)
+		ck.ticked(v)
 	}
 }
 
@@ -136,12 +142,12 @@ func keyOf(v committer.Event) base.Key {
 // checkOverdue checks at the end of a tick that urgent writeouts happened out of turn: those that
 // had waited a full interval when the tick began (COM-05), and those that failed in the previous
 // tick (COM-16).
-func (n *Node) checkOverdue(v committer.TickDone) {
-	c := &n.cadence
-	for _, p := range n.order {
+func (ck *cadenceChecker) checkOverdue(v committer.TickDone) {
+	c := &ck.state
+	for _, p := range ck.order {
 		k := base.Key{Topic: p.key.Topic, Partition: p.key.Partition}
 		o := c.outs[k]
-		if _, open := p.model.Committed(); o == nil || !open || !n.isCurrent(p) {
+		if _, open := p.model.Committed(); o == nil || !open || !ck.isCurrent(p) {
 			continue
 		}
 		triedThisTick := o.tried == c.ticks
@@ -150,14 +156,14 @@ func (n *Node) checkOverdue(v committer.TickDone) {
 		}
 
 		// A window whose write has failed may be torn, so it must be written again before a sync.
-		if o.retry && o.tried < c.ticks && !n.Waive(LateWriteout, DiskFault.If(o.doubt)) {
-			n.failPart(p, model.Violate("COM-16", "failed writeout was not retried on the next tick"))
+		if o.retry && o.tried < c.ticks && !ck.Waive(LateWriteout, DiskFault.If(o.doubt)) {
+			ck.failPart(p, model.Violate("COM-16", "failed writeout was not retried on the next tick"))
 		}
 		waited := v.Start.Sub(o.oldest)
-		if waited >= n.Interval && !n.Waive(LateWriteout, DiskFault.If(o.doubt)) {
-			n.failPart(p, model.Violate("COM-05",
+		if waited >= ck.Interval && !ck.Waive(LateWriteout, DiskFault.If(o.doubt)) {
+			ck.failPart(p, model.Violate("COM-05",
 				"tick skipped a window that had already waited %v; the interval is %v",
-				waited, n.Interval))
+				waited, ck.Interval))
 		}
 	}
 }
@@ -173,16 +179,18 @@ func (c *cadence) out(k base.Key) *pendingWriteout {
 
 // checkNoOverlap checks that a sync of consumer state began after the previous one ended (COM-09).
 // The overlap is waived on a platform where the syncs of a tick share one flush of the device.
-func (n *Node) checkNoOverlap(k base.Key, start, previousEnd env.Instant) {
-	if start < previousEnd && !n.Waive(OverlappingSyncs, sharedFlush.If(n.SharedFlush)) {
-		n.fail(model.Violate("COM-09",
+func (ck *cadenceChecker) checkNoOverlap(k base.Key, start, previousEnd env.Instant) {
+	if start < previousEnd && !ck.Waive(OverlappingSyncs, sharedFlush.If(ck.SharedFlush)) {
+		ck.fail(model.Violate("COM-09",
 			"overlapping syncs: the sync for %v began at %v, but the previous one ended at %v",
 			k, time.Duration(start), time.Duration(previousEnd)))
 	}
 }
 
 // ticksPerInterval returns the number of ticks in a commit interval.
-func (n *Node) ticksPerInterval() int { return max(1, int(n.Interval/min(n.Interval, n.tick))) }
+func (ck *cadenceChecker) ticksPerInterval() int {
+	return max(1, int(ck.Interval/min(ck.Interval, ck.tick)))
+}
 
 // spreadSample is how many partitions must be known before it counts as a violation that all have
 // the same turn, out of ten or more. Turns come from a hash of the name, and at most five of the
@@ -193,19 +201,19 @@ const spreadSample = 6
 // checkTurn checks that a partition is written out only on its turn, which is one tick per
 // interval, unless it has waited a full interval or its last attempt failed (COM-05). It also
 // checks that turns are spread across ticks (COM-06).
-func (n *Node) checkTurn(v committer.WrittenOut) {
-	c, o := &n.cadence, n.cadence.out(v.Key)
-	urgent := o.retry || v.Start.Sub(o.oldest) >= n.Interval
-	if n.closing || urgent || o.doubt || !o.unsynced {
+func (ck *cadenceChecker) checkTurn(v committer.WrittenOut) {
+	c, o := &ck.state, ck.state.out(v.Key)
+	urgent := o.retry || v.Start.Sub(o.oldest) >= ck.Interval
+	if ck.closing || urgent || o.doubt || !o.unsynced {
 		return
 	}
 
-	turn := c.ticks % n.ticksPerInterval()
+	turn := c.ticks % ck.ticksPerInterval()
 	if known, ok := c.phases[v.Key]; ok {
 		if known != turn {
-			n.fail(model.Violate("COM-05",
+			ck.fail(model.Violate("COM-05",
 				"%v was written out on turn %d of %d after %v, but its turn is %d",
-				v.Key, turn, n.ticksPerInterval(), v.Start.Sub(o.oldest), known))
+				v.Key, turn, ck.ticksPerInterval(), v.Start.Sub(o.oldest), known))
 		}
 		return
 	}
@@ -215,7 +223,7 @@ func (n *Node) checkTurn(v committer.WrittenOut) {
 		c.phases = map[base.Key]int{}
 	}
 	c.phases[v.Key] = turn
-	if n.ticksPerInterval() < 10 || len(c.phases) < max(spreadSample, len(c.outs)/2) {
+	if ck.ticksPerInterval() < 10 || len(c.phases) < max(spreadSample, len(c.outs)/2) {
 		return
 	}
 	for _, other := range c.phases { // order-free: compares all
@@ -223,17 +231,17 @@ func (n *Node) checkTurn(v committer.WrittenOut) {
 			return
 		}
 	}
-	n.fail(model.Violate("COM-06", "all %d partitions are written out on the same one of %d turns",
-		len(c.phases), n.ticksPerInterval()))
+	ck.fail(model.Violate("COM-06", "all %d partitions are written out on the same one of %d turns",
+		len(c.phases), ck.ticksPerInterval()))
 }
 
 // ticked determines whether a tick must cause a warning, and if not, why (COM-52, COM-53, COM-55).
-func (n *Node) ticked(v committer.TickDone) {
-	c, w := &n.cadence, &n.cadence.tick
+func (ck *cadenceChecker) ticked(v committer.TickDone) {
+	c, w := &ck.state, &ck.state.tick
 	c.ended = v.Start.Add(v.Took)
 	w.owed = false
 	switch {
-	case v.Took <= n.tick:
+	case v.Took <= ck.tick:
 		w.not = "the tick was on time"
 	case v.Primed > 0:
 		w.not = "the tick primed a partition (COM-53)"
@@ -247,16 +255,16 @@ func (n *Node) ticked(v committer.TickDone) {
 }
 
 // checkWarning checks the first event after a tick, which must be the warning if one is due.
-func (n *Node) checkWarning(v committer.Event) {
-	c := &n.cadence
+func (ck *cadenceChecker) checkWarning(v committer.Event) {
+	c := &ck.state
 	switch v := v.(type) {
 	case committer.TickLate:
 		if !c.tick.owed {
-			n.fail(model.Violate("COM-52", "unexpected late-tick warning: %s", c.tick.not))
+			ck.fail(model.Violate("COM-52", "unexpected late-tick warning: %s", c.tick.not))
 		}
 	case committer.WriteoutLate:
-		if !c.late.due(c.ended) || v.Oldest <= 2*n.Interval {
-			n.fail(model.Violate("COM-56",
+		if !c.late.due(c.ended) || v.Oldest <= 2*ck.Interval {
+			ck.fail(model.Violate("COM-56",
 				"unexpected late-writeout warning: the oldest had waited %v, and the previous warning was %v ago",
 				v.Oldest, c.ended.Sub(c.late.last)))
 		}
@@ -264,7 +272,7 @@ func (n *Node) checkWarning(v committer.Event) {
 		c.late.last = c.ended
 	default:
 		if c.tick.owed {
-			n.fail(model.Violate("COM-52",
+			ck.fail(model.Violate("COM-52",
 				"no warning for a late tick, although there was none in the last minute"))
 		}
 	}

@@ -166,7 +166,7 @@ func (n *Node) ListenAbove() func(any) {
 			n.World.Logf("%T %+v", v, v)
 		}
 		n.seeForwarding(v)
-		n.seeRequester(v)
+		n.tokens.seeRequester(v)
 		if v, is := v.(move.Reingesting); is {
 			n.reingests(v)
 		}

@@ -198,7 +198,7 @@ func (n *Node) arrived(v event.PartitionArrived) {
 func (n *Node) checkCopyDurable(p *partition) {
 	for _, name := range n.list(p.directory()) {
 		if ext := path.Ext(name); ext == logSuffix || ext == ".run" || name == ledger.JournalName {
-			n.survives("INV-30", "a moved partition has arrived", p.directory()+"/"+name, 0, wholeFile)
+			n.durable.survives("INV-30", "a moved partition has arrived", p.directory()+"/"+name, 0, wholeFile)
 		}
 	}
 }
@@ -217,7 +217,7 @@ func (n *Node) ReplacesManifest(file string) {
 		return // the topic's directory has been replaced
 	}
 	for _, f := range m.Files {
-		n.survives("INV-30", "a copy's manifest is being replaced", dir+"/"+f.Name(), 0, f.Size)
+		n.durable.survives("INV-30", "a copy's manifest is being replaced", dir+"/"+f.Name(), 0, f.Size)
 	}
 }
 

@@ -100,7 +100,7 @@ func (n *Node) compacting(p *partition, v segment.Compacting) error {
 		if p.topic.RetentionMs == 0 {
 			return model.Violate("RCL-06", "offsets below %d were compacted in an ordinary topic", v.End)
 		}
-		if err := n.checkOldEnough(p, v.Base, v.End-1); err != nil {
+		if err := n.retention.checkOldEnough(p, v.Base, v.End-1); err != nil {
 			return err
 		}
 		n.Goal("RTY-03 kept")

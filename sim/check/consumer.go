@@ -35,6 +35,12 @@ import (
 // from the times of the ticks alone, which acks were old enough to be safe (safeAtCrash). When the
 // partition is next opened, none of those may be missing (onlyRecent).
 
+// ackChecker checks that a crash undoes only recent acks.
+type ackChecker struct {
+	*Node
+	ticks tickShadow
+}
+
 // slotShadow is the expected state of the slots in consumer.ahead (INV-12), and the acks that must
 // survive a crash.
 type slotShadow struct {
@@ -83,34 +89,34 @@ type tickShadow struct {
 	longest   int64
 }
 
-func (n *Node) seeConsumer(v committer.Event) {
-	n.reach(v)
+func (ck *ackChecker) see(v committer.Event) {
+	ck.reach(v)
 	switch v := v.(type) {
 	case committer.Primed:
-		n.primed(n.partOf(v.Key), v)
+		ck.primed(ck.partOf(v.Key), v)
 	case committer.WindowWritten:
-		n.windowWritten(n.partOf(v.Key), v)
+		ck.windowWritten(ck.partOf(v.Key), v)
 	case committer.WrittenOut:
-		n.writtenOut(n.partOf(v.Key), v)
+		ck.writtenOut(ck.partOf(v.Key), v)
 	case committer.OffsetFileWritten:
-		p := n.partOf(v.Key)
+		p := ck.partOf(v.Key)
 		if p != nil && v.Err != nil {
-			p.failedAt = n.now()
+			p.failedAt = ck.now()
 		}
-		n.offsetFileWritten(p, v)
+		ck.offsetFileWritten(p, v)
 	case committer.TickDone:
-		n.tickDone(v)
+		ck.tickDone(v)
 	case committer.TickLate:
-		n.Goal("S-21") // a tick longer than T
+		ck.Goal("S-21") // a tick longer than T
 	case committer.Abandoned:
-		p := n.partOf(v.Key)
-		if !p.gone && !n.waiveTampering(AbandonedPartition, p.key) {
-			n.failPart(p, model.Violate("INV-25",
+		p := ck.partOf(v.Key)
+		if !p.gone && !ck.waiveTampering(AbandonedPartition, p.key) {
+			ck.failPart(p, model.Violate("INV-25",
 				"the committer abandoned the partition, although its directory was not changed"))
 		}
 		p.stranded = true
 	case committer.Forgotten:
-		n.forgotten(engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition})
+		ck.forgotten(engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition})
 	}
 }
 
@@ -118,7 +124,7 @@ func (n *Node) partOf(k base.Key) *partition {
 	return n.parts[k]
 }
 
-func (n *Node) primed(p *partition, v committer.Primed) {
+func (ck *ackChecker) primed(p *partition, v committer.Primed) {
 	if v.Err != nil {
 		p.failed()
 		return
@@ -128,24 +134,24 @@ func (n *Node) primed(p *partition, v committer.Primed) {
 	p.slots.anchor = v.Anchor
 	p.slots.window = -1
 	if p.since > 0 && v.Anchor == 0 && !p.ownState {
-		n.Goal("S-14")
+		ck.Goal("S-14")
 	}
 	p.ownState = true
 	if v.Anchor == 1 {
-		n.Goal("S-13") // the newest slot was slot 1 at a prime
+		ck.Goal("S-13") // the newest slot was slot 1 at a prime
 	}
 	p.model.WroteOut() // a prime syncs what it read
 }
 
-func (n *Node) windowWritten(p *partition, v committer.WindowWritten) {
-	n.checked[slotCheck]++
-	n.writesState(v)
+func (ck *ackChecker) windowWritten(p *partition, v committer.WindowWritten) {
+	ck.checked[slotCheck]++
+	ck.window.writesState(v)
 	if !p.slots.primed {
-		n.failPart(p, model.Violate("INV-12",
+		ck.failPart(p, model.Violate("INV-12",
 			"slot %d was written before the file was primed (COM-23)", v.Slot))
 	}
 	if v.Slot == p.slots.anchor {
-		n.failPart(p, model.Violate("INV-12",
+		ck.failPart(p, model.Violate("INV-12",
 			"slot %d was written while it is the anchor (COM-14)", v.Slot))
 	}
 	if v.Err != nil {
@@ -154,7 +160,7 @@ func (n *Node) windowWritten(p *partition, v committer.WindowWritten) {
 	}
 	p.slots.failures.wrote(p.model.Taken())
 	if v.Stored != v.Ahead {
-		n.Goal("S-23")
+		ck.Goal("S-23")
 		p.model.Truncate(v.Stored) // INV-13: the lowest offsets are kept
 	}
 	p.slots.window = v.Slot
@@ -171,7 +177,7 @@ func (p *partition) windowFailed(err error) {
 	}
 }
 
-func (n *Node) writtenOut(p *partition, v committer.WrittenOut) {
+func (ck *ackChecker) writtenOut(p *partition, v committer.WrittenOut) {
 	if v.Err != nil {
 		p.windowFailed(v.Err)
 		return
@@ -181,7 +187,7 @@ func (n *Node) writtenOut(p *partition, v committer.WrittenOut) {
 		p.model.Cached = p.slots.intact
 	}
 	if p.slots.window != v.Slot {
-		n.failPart(p, model.Violate("INV-12",
+		ck.failPart(p, model.Violate("INV-12",
 			"slot %d became the anchor, but the last window was written to slot %d (COM-15)",
 			v.Slot, p.slots.window))
 	}
@@ -192,7 +198,7 @@ func (n *Node) writtenOut(p *partition, v committer.WrittenOut) {
 
 // offsetFileWritten checks that consumer.offset is never ahead of the durable frontier and is
 // written at most every 30 s (INV-14).
-func (n *Node) offsetFileWritten(p *partition, v committer.OffsetFileWritten) {
+func (ck *ackChecker) offsetFileWritten(p *partition, v committer.OffsetFileWritten) {
 	if v.Err != nil {
 		return
 	}
@@ -200,32 +206,32 @@ func (n *Node) offsetFileWritten(p *partition, v committer.OffsetFileWritten) {
 	// failed window write the checker cannot be sure of that frontier, because the previous window
 	// may have become durable since.
 	ahead := v.Frontier > p.model.Durable.Committed
-	if ahead && !n.Waive(OffsetFileAhead, DiskFault.If(p.slots.failures.cache)) {
-		n.failPart(p, model.Violate("INV-14",
+	if ahead && !ck.Waive(OffsetFileAhead, DiskFault.If(p.slots.failures.cache)) {
+		ck.failPart(p, model.Violate("INV-14",
 			"consumer.offset holds %d, ahead of the durable frontier %d",
 			v.Frontier, p.model.Durable.Committed))
 	}
 	const minGap = int64(committer.OffsetFileEvery) * 99 / 100 // clocks may run fast
-	if at := p.slots.levelAt; at >= 0 && !n.closing && n.now()-at < minGap {
-		n.failPart(p, model.Violate("INV-14",
-			"consumer.offset was written twice within %v", time.Duration(n.now()-at)))
+	if at := p.slots.levelAt; at >= 0 && !ck.closing && ck.now()-at < minGap {
+		ck.failPart(p, model.Violate("INV-14",
+			"consumer.offset was written twice within %v", time.Duration(ck.now()-at)))
 	}
-	p.slots.levelAt = n.now()
+	p.slots.levelAt = ck.now()
 	p.slots.levelled = true
 }
 
 // tickDone checks the tick cadence: a tick starts T after the previous one started, or immediately
 // if that one took longer (COM-03, COM-54).
-func (n *Node) tickDone(v committer.TickDone) {
-	t := &n.ticks
-	end := n.now()
+func (ck *ackChecker) tickDone(v committer.TickDone) {
+	t := &ck.ticks
+	end := ck.now()
 	// Took was measured by the machine's clock, so this is the earliest possible start.
 	start := end - int64(v.Took) - maxDrift(int64(v.Took)) - 1000
 	if t.seen {
-		due := max(t.lastStart+int64(n.tick), t.lastEnd)
-		late, paused := time.Duration(start-due), n.pausedUntil >= env.Instant(t.lastStart)
-		if late > n.slack() && !n.Waive(LateTick, Paused.If(paused)) {
-			n.fail(model.Violate("INV-08", "a tick began %v after it was due", late))
+		due := max(t.lastStart+int64(ck.tick), t.lastEnd)
+		late, paused := time.Duration(start-due), ck.pausedUntil >= env.Instant(t.lastStart)
+		if late > ck.slack() && !ck.Waive(LateTick, Paused.If(paused)) {
+			ck.fail(model.Violate("INV-08", "a tick began %v after it was due", late))
 		}
 	}
 	t.seen = true
@@ -238,15 +244,15 @@ func (n *Node) tickDone(v committer.TickDone) {
 func (n *Node) slack() time.Duration { return n.Starve + 5*time.Millisecond }
 
 // openTable compares the recovered state with everything that must have survived.
-func (n *Node) openTable(p *partition, v event.LeaseTableOpened) error {
-	n.checked[recoveryCheck]++
-	recovered := snapshot(v.State, n.now())
-	n.reachRecovery(p, v)
+func (ck *ackChecker) openTable(p *partition, v event.LeaseTableOpened) error {
+	ck.checked[recoveryCheck]++
+	recovered := snapshot(v.State, ck.now())
+	ck.reachRecovery(p, v)
 	if err := p.onlyRecent(recovered); err != nil {
 		return err
 	}
 	if recovered.Committed >= 0 || len(recovered.Ahead) > 0 {
-		n.Goal("recovered consumer state")
+		ck.Goal("recovered consumer state")
 	}
 	return p.model.OpenTable(recovered)
 }
@@ -275,9 +281,9 @@ func (p *partition) onlyRecent(recovered *model.Snapshot) error {
 // safeAtCrash determines which of this run's acks must survive. An ack survives a process crash if
 // it returned before the last completed tick began. It survives a power loss if it is older than D
 // + T, plus the time that slow ticks and their syncs took (TIM-04, DEL-07, DEL-08).
-func (n *Node) safeAtCrash(p *partition, power bool) {
-	s, t := &p.slots, n.ticks
-	n.reachCrash(p, power)
+func (ck *ackChecker) safeAtCrash(p *partition, power bool) {
+	s, t := &p.slots, ck.ticks
+	ck.reachCrash(p, power)
 	s.unprime()
 	s.levelAt = -1
 	if power || s.failures.cache {
@@ -287,19 +293,19 @@ func (n *Node) safeAtCrash(p *partition, power bool) {
 		return
 	}
 
-	ongoing := max(0, n.now()-t.lastEnd-int64(n.tick)) // the duration of a tick in progress
-	bound := int64(n.Interval+n.tick+n.slack()) + 2*t.longest + ongoing
-	safe := n.now() - bound
+	ongoing := max(0, ck.now()-t.lastEnd-int64(ck.tick)) // the duration of a tick in progress
+	bound := int64(ck.Interval+ck.tick+ck.slack()) + 2*t.longest + ongoing
+	safe := ck.now() - bound
 	// A process pause delays the work that was due by the length of the pause.
-	if n.Waive(LongerAckWindow, Paused.If(int64(n.pausedUntil) > safe)) {
-		safe = min(safe, int64(n.pausedFrom)-bound)
+	if ck.Waive(LongerAckWindow, Paused.If(int64(ck.pausedUntil) > safe)) {
+		safe = min(safe, int64(ck.pausedFrom)-bound)
 	}
-	if n.Waive(LongerAckWindow, DiskFault.If(s.failures.disk)) {
+	if ck.Waive(LongerAckWindow, DiskFault.If(s.failures.disk)) {
 		safe = min(safe, s.failures.durableAt)
 	}
-	s.durableSafe = append(s.durableSafe, span{int64(n.booted), safe})
+	s.durableSafe = append(s.durableSafe, span{int64(ck.booted), safe})
 	if !power && !s.failures.cache {
-		s.cachedSafe = append(s.cachedSafe, span{int64(n.booted), t.lastStart})
+		s.cachedSafe = append(s.cachedSafe, span{int64(ck.booted), t.lastStart})
 	}
 }
 

@@ -21,6 +21,9 @@ import (
 // confirmation is checked at once. At the end, Messages.Copies checks that no message has more
 // unexplained copies than it had produces.
 
+// copyChecker checks that each WAL record is stored once.
+type copyChecker struct{ *Node }
+
 // storage tracks how one partition's records were stored.
 type storage struct {
 	seqs map[int64]uint64 // WAL sequence numbers of confirmed commits, by offset
@@ -35,7 +38,7 @@ func newStorage() storage {
 }
 
 // seeStored handles an event of the partition's log.
-func (n *Node) seeStored(p *partition, v segment.Event) {
+func (ck *copyChecker) seeStored(p *partition, v segment.Event) {
 	s := &p.stored
 	switch v := v.(type) {
 	case segment.CommitFailed, segment.Poisoned:
@@ -45,8 +48,8 @@ func (n *Node) seeStored(p *partition, v segment.Event) {
 			s.waiting[o] = true
 		}
 	case segment.Recovered:
-		if v.Next > p.model.HW && p.opened == n.run && !s.failed {
-			n.failPart(p, model.Violate("INV-15",
+		if v.Next > p.model.HW && p.opened == ck.run && !s.failed {
+			ck.failPart(p, model.Violate("INV-15",
 				"the reopened log holds offsets [%d, %d), which no commit in this run wrote",
 				p.model.HW, v.Next))
 		}
@@ -59,27 +62,27 @@ func (n *Node) seeStored(p *partition, v segment.Event) {
 
 // recommitted checks a confirmed commit. A record is committed at most once per run, and never
 // below the checkpoint recovered at startup.
-func (n *Node) recommitted(p *partition, v dispatch.Dispatched) {
+func (ck *copyChecker) recommitted(p *partition, v dispatch.Dispatched) {
 	delete(p.stored.waiting, v.Offset)
 	p.stored.seqs[v.Offset] = v.Seq
-	if n.log.sent[v.Seq] && n.log.storedAs[v.Seq] == (location{p, v.Offset}) {
+	if ck.log.sent[v.Seq] && ck.log.storedAs[v.Seq] == (location{p, v.Offset}) {
 		return // a spill log's copy was recognised as this one, before the commit was reported
 	}
-	if n.log.sent[v.Seq] {
-		n.failPart(p, model.Violate("INV-15", "record %d was committed twice without a restart", model.Record(v.Seq)))
+	if ck.log.sent[v.Seq] {
+		ck.failPart(p, model.Violate("INV-15", "record %d was committed twice without a restart", model.Record(v.Seq)))
 	}
-	n.log.sent[v.Seq] = true
-	if v.Seq < n.log.recoveredAt && !n.spill.ever[v.Seq] {
-		n.failPart(p, model.Violate("INV-15",
+	ck.log.sent[v.Seq] = true
+	if v.Seq < ck.log.recoveredAt && !ck.spill.state.ever[v.Seq] {
+		ck.failPart(p, model.Violate("INV-15",
 			"record %d was committed again, below the recovered checkpoint %d",
-			model.Record(v.Seq), n.log.recoveredAt))
+			model.Record(v.Seq), ck.log.recoveredAt))
 	}
-	at, again := n.log.storedAs[v.Seq]
-	if again && !n.Waive(Duplicate, n.duplicateCause(v.Seq, at, p)) {
-		n.failPart(p, model.Violate("INV-15",
+	at, again := ck.log.storedAs[v.Seq]
+	if again && !ck.Waive(Duplicate, ck.reroutes.duplicateCause(v.Seq, at, p)) {
+		ck.failPart(p, model.Violate("INV-15",
 			"record %d is stored as offset %d and again as offset %d", model.Record(v.Seq), model.Offset(at.offset), model.Offset(v.Offset)))
 	}
-	n.log.storedAs[v.Seq] = location{p, v.Offset}
+	ck.log.storedAs[v.Seq] = location{p, v.Offset}
 }
 
 // mayBeGone reports whether a copy may have been damaged or removed, so that the record may be
@@ -91,37 +94,37 @@ func (l location) mayBeGone() bool {
 
 // recognised checks a resent record that the partition claims to have already. It must really be at
 // that offset, or the message would be lost.
-func (n *Node) recognised(p *partition, v dispatch.Recognised) {
-	n.Goal("INV-15 recognised")
-	at, found := n.log.storedAs[v.Seq]
+func (ck *copyChecker) recognised(p *partition, v dispatch.Recognised) {
+	ck.Goal("INV-15 recognised")
+	at, found := ck.log.storedAs[v.Seq]
 	seq, taken := p.stored.seqs[v.Offset]
 	switch {
-	case found && at.p != p && n.wasRerouted(v.Seq) && (!taken || seq == v.Seq): // the other copy
+	case found && at.p != p && ck.reroutes.wasRerouted(v.Seq) && (!taken || seq == v.Seq): // the other copy
 	case found && (at.p != p || at.offset != v.Offset) && !at.mayBeGone():
-		n.failPart(p, model.Violate("INV-15",
+		ck.failPart(p, model.Violate("INV-15",
 			"record %d is stored as offset %d but was deduplicated against offset %d",
 			model.Record(v.Seq), model.Offset(at.offset), model.Offset(v.Offset)))
 	case taken && seq != v.Seq, v.Offset >= p.model.HW:
-		n.failPart(p, model.Violate("INV-02",
+		ck.failPart(p, model.Violate("INV-02",
 			"record %d was deduplicated against offset %d, which holds a different record",
 			model.Record(v.Seq), model.Offset(v.Offset)))
 	}
-	n.log.sent[v.Seq] = true
+	ck.log.sent[v.Seq] = true
 	delete(p.stored.waiting, v.Offset)
 	delete(p.stored.unconfirmed, v.Offset)
 	p.stored.seqs[v.Offset] = v.Seq
-	n.log.storedAs[v.Seq] = location{p, v.Offset}
+	ck.log.storedAs[v.Seq] = location{p, v.Offset}
 }
 
 // allConfirmed checks after a graceful stop that the dispatcher knows about every stored record.
 // Otherwise it would resend the record and create an unexplained copy.
-func (n *Node) allConfirmed() {
-	for _, p := range n.order {
-		if n.cluster != nil || !n.isCurrent(p) || p.succeeds || len(p.stored.waiting) == 0 {
+func (ck *copyChecker) allConfirmed() {
+	for _, p := range ck.order {
+		if ck.cluster != nil || !ck.isCurrent(p) || p.succeeds || len(p.stored.waiting) == 0 {
 			continue
 		}
 		offsets := slices.Sorted(maps.Keys(p.stored.waiting))
-		n.failPart(p, model.Violate("INV-15",
+		ck.failPart(p, model.Violate("INV-15",
 			"offset %d and %d more are stored and visible, but their commits were never confirmed",
 			model.Offset(offsets[0]), len(offsets)-1))
 	}

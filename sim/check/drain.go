@@ -26,7 +26,7 @@ func (n *Node) Drained() (drained bool, pending string) {
 		if p.gone {
 			continue
 		}
-		if left := n.spill.countBoth(incKey{p.key, p.topic.ID}); left > 0 {
+		if left := n.spill.state.countBoth(incKey{p.key, p.topic.ID}); left > 0 {
 			fmt.Fprintf(&b, "%s %s/%d: %d messages are spilled; ",
 				n.name, p.key.Topic, p.key.Partition, left)
 		}

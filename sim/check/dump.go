@@ -20,7 +20,7 @@ func (n *Node) Dump(w io.Writer) {
 		l.durable, l.acceptedEnd, l.prefix, slices.Sorted(maps.Keys(l.confirmed)))
 	fmt.Fprintf(w, "  checkpoint: %d stored, %d synced\n", l.stored, l.synced)
 	fmt.Fprintf(w, "  ticks: every %v, D %v; the last ended at %v, the longest took %v\n",
-		n.tick, n.Interval, time.Duration(n.ticks.lastEnd), time.Duration(n.ticks.longest))
+		n.tick, n.Interval, time.Duration(n.acks.ticks.lastEnd), time.Duration(n.acks.ticks.longest))
 	for _, p := range n.order {
 		p.dump(w)
 	}

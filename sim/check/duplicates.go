@@ -31,6 +31,9 @@ import (
 // no hashes, and ignore the verdicts that the engine stores. They rely only on what is leased and
 // what is reported as dropped.
 
+// duplicateChecker checks that exactly the repeats of an ID are dropped.
+type duplicateChecker struct{ *Node }
+
 // dedupSettings are a topic's limits of deduplication at some time.
 type dedupSettings struct {
 	topic             string
@@ -90,14 +93,14 @@ const minRemembered = 64
 const commitTime = time.Minute
 
 // storedIdempotent notes a new record with a hash. It runs before k is added to its message.
-func (n *Node) storedIdempotent(p *partition, k *Copy, e *message, a record.Attributes) {
+func (ck *duplicateChecker) storedIdempotent(p *partition, k *Copy, e *message, a record.Attributes) {
 	k.sentMs = a.SentMs
 	k.limits = dedupSettings{e.topic, a.Dedup.WindowMs, a.Dedup.Records}
-	k.storedAt = n.time()
+	k.storedAt = ck.time()
 	k.oldest = p.ages.highest
-	k.retention = time.Duration(n.expiryMs(p)) * time.Millisecond
-	for _, twin := range n.earlier(p, k) {
-		longAgo := twin.ackedAt > 0 && twin.ackedAt < n.now()-int64(commitTime)
+	k.retention = time.Duration(ck.retention.expiryMs(p)) * time.Millisecond
+	for _, twin := range ck.earlier(p, k) {
+		longAgo := twin.ackedAt > 0 && twin.ackedAt < ck.now()-int64(commitTime)
 		if longAgo && p.model.IsSettledForGood(twin.Offset) {
 			k.acked = append(k.acked, twin)
 		}
@@ -105,8 +108,8 @@ func (n *Node) storedIdempotent(p *partition, k *Copy, e *message, a record.Attr
 
 	k.inChild = k.Key.Topic != e.topic
 	if !k.inChild {
-		if !n.Messages.dedup[k.limits] {
-			n.failPart(p, model.Violate("RTY-11",
+		if !ck.Messages.dedup[k.limits] {
+			ck.failPart(p, model.Violate("RTY-11",
 				"%v has the limits %+v, which its topic never had", k, k.limits))
 		}
 		return
@@ -121,8 +124,8 @@ func (n *Node) storedIdempotent(p *partition, k *Copy, e *message, a record.Attr
 }
 
 // earlier returns the records of the same message before k in its log.
-func (n *Node) earlier(p *partition, k *Copy) (twins []*Copy) {
-	for _, twin := range n.Messages.list[k.Message].tracked.copies {
+func (ck *duplicateChecker) earlier(p *partition, k *Copy) (twins []*Copy) {
+	for _, twin := range ck.Messages.list[k.Message].tracked.copies {
 		if k.hashed && twin.hashed && twin.Offset < k.Offset && p.records[twin.Offset] == twin {
 			twins = append(twins, twin)
 		}
@@ -131,7 +134,7 @@ func (n *Node) earlier(p *partition, k *Copy) (twins []*Copy) {
 }
 
 // dropped checks that a duplicate has an original (RTY-10, RTY-11).
-func (n *Node) dropped(p *partition, offset int64) {
+func (ck *duplicateChecker) dropped(p *partition, offset int64) {
 	p.model.Discard(offset)
 	if p.gone { // a consume in progress may still lease a twin, so this drop must not count
 		if offset < int64(len(p.records)) && p.records[offset] != nil {
@@ -139,46 +142,46 @@ func (n *Node) dropped(p *partition, offset int64) {
 		}
 		return
 	}
-	n.checked[duplicateCheck]++
+	ck.checked[duplicateCheck]++
 	k := p.records[offset]
 	if k == nil {
-		n.Waive(UncheckedDuplicate, bitRot)
+		ck.Waive(UncheckedDuplicate, bitRot)
 		return
 	}
 	k.dropped = true
-	k.spare = n.isSecondCopy(p, k)
-	if repeat := n.repeatInPlaceOf(p, k); repeat != nil && !k.spare {
-		k.spare = n.Waive(DroppedOriginal, repeatReplacedCopy)
+	k.spare = ck.isSecondCopy(p, k)
+	if repeat := ck.repeatInPlaceOf(p, k); repeat != nil && !k.spare {
+		k.spare = ck.Waive(DroppedOriginal, repeatReplacedCopy)
 		repeat.standsFor = k
 	}
-	if k.source != nil && k.source.leased && !k.spare && !n.mayHaveLostOriginal(k.source) {
-		n.failPart(p, model.Violate("RTY-10",
+	if k.source != nil && k.source.leased && !k.spare && !ck.mayHaveLostOriginal(k.source) {
+		ck.failPart(p, model.Violate("RTY-10",
 			"%v was dropped as a duplicate, but its parent has delivered %v", k, k.source))
 	}
-	for _, twin := range slices.Backward(n.earlier(p, k)) {
+	for _, twin := range slices.Backward(ck.earlier(p, k)) {
 		if twin.suppresses() && twin.Offset >= k.oldest && (k.inChild || k.within(twin)) {
 			k.original = twin
-			n.droppedFor(k, twin)
+			ck.droppedFor(k, twin)
 			return
 		}
 	}
 
 	// The original may be a record that the checker could not read.
 	unreadable := slices.Contains(p.records[:offset], nil)
-	if !unreadable || !n.Waive(UncheckedDuplicate, bitRot) {
-		n.failPart(p, model.Violate("RTY-11", "offset %d was dropped as a duplicate, but no record of message %d "+
+	if !unreadable || !ck.Waive(UncheckedDuplicate, bitRot) {
+		ck.failPart(p, model.Violate("RTY-11", "offset %d was dropped as a duplicate, but no record of message %d "+
 			"before it and within the limits %+v is or will be delivered", model.Offset(offset), model.MessageID(k.Message), k.limits))
 	}
 }
 
 // isSecondCopy reports whether a child will deliver k's source through an earlier record. A former
 // owner of the child's partition can bring back a copy that the parent then sends again (FAIL-27).
-func (n *Node) isSecondCopy(p *partition, k *Copy) bool {
+func (ck *duplicateChecker) isSecondCopy(p *partition, k *Copy) bool {
 	leftBehind := func(c *Copy) bool { return c.Behind && c.Key == k.Key }
 	if k.source == nil || !slices.ContainsFunc(k.source.mirrors, leftBehind) {
 		return false
 	}
-	return slices.ContainsFunc(n.earlier(p, k), func(twin *Copy) bool {
+	return slices.ContainsFunc(ck.earlier(p, k), func(twin *Copy) bool {
 		return twin.sentMs == k.sentMs && twin.suppresses()
 	})
 }
@@ -190,11 +193,11 @@ func (n *Node) isSecondCopy(p *partition, k *Copy) bool {
 //   - A repeat of the message arrives. The child no longer has an original, and so delivers it.
 //   - The parent's cursor is rewound, and the source arrives again, as k. Delivering k too would be
 //     a second delivery.
-func (n *Node) repeatInPlaceOf(p *partition, k *Copy) *Copy {
+func (ck *duplicateChecker) repeatInPlaceOf(p *partition, k *Copy) *Copy {
 	if k.source == nil {
 		return nil
 	}
-	for _, twin := range n.earlier(p, k) {
+	for _, twin := range ck.earlier(p, k) {
 		repeat := twin.source
 		if repeat == nil || repeat.leased || !twin.suppresses() {
 			continue
@@ -214,29 +217,29 @@ func (n *Node) repeatInPlaceOf(p *partition, k *Copy) *Copy {
 }
 
 // droppedFor counts the goals that an explained drop reaches.
-func (n *Node) droppedFor(k, original *Copy) {
-	n.Goal("RTY-11 dropped")
+func (ck *duplicateChecker) droppedFor(k, original *Copy) {
+	ck.Goal("RTY-11 dropped")
 	if k.inChild {
-		n.Goal("RTY-10 dropped")
+		ck.Goal("RTY-10 dropped")
 	} else if original.Origin.Source() != k.Origin.Source() {
-		n.Goal("RTY-12 nodes")
+		ck.Goal("RTY-12 nodes")
 	}
 }
 
 // checkNotDuplicate checks that a leased record did not have to be dropped (RTY-10, RTY-12).
-func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
+func (ck *duplicateChecker) checkNotDuplicate(p *partition, k *Copy) {
 	k.leased = true
-	if k.standsFor != nil && !n.mayHaveLostOriginal(k) {
-		n.failPart(p, model.Violate("RTY-10",
+	if k.standsFor != nil && !ck.mayHaveLostOriginal(k) {
+		ck.failPart(p, model.Violate("RTY-10",
 			"%v is leased, but a child took it for a repeat, and has dropped %v", k, k.standsFor))
 	}
 	for _, mirror := range k.mirrors {
-		if mirror.dropped && !mirror.leased && !mirror.spare && !n.mayHaveLostOriginal(k) {
-			n.failPart(p, model.Violate("RTY-10",
+		if mirror.dropped && !mirror.leased && !mirror.spare && !ck.mayHaveLostOriginal(k) {
+			ck.failPart(p, model.Violate("RTY-10",
 				"%v is leased, but a child has dropped its copy %v", k, mirror))
 		}
 	}
-	twins := n.earlier(p, k)
+	twins := ck.earlier(p, k)
 	for _, twin := range twins {
 		droppedForTwin := k.source != nil && k.source.original != nil &&
 			k.source.original == twin.source
@@ -244,17 +247,17 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 		case k.inChild && !droppedForTwin:
 			continue // the parent has not dropped it for this twin
 		case !k.inChild && !k.within(twin):
-			n.Goal("RTY-12 beyond")
+			ck.Goal("RTY-12 beyond")
 			continue
 		case !twin.suppresses():
-			n.Goal("RTY-11 recurred")
+			ck.Goal("RTY-11 recurred")
 			continue
 		}
 
 		var cause Cause
 		switch {
 		case p.lostAny(k.possibleOriginals(twin, twins)),
-			k.inChild && n.mayHaveLostOriginal(k.source):
+			k.inChild && ck.mayHaveLostOriginal(k.source):
 			cause = firstCopyGone
 		case k.outgrew(k.possibleOriginals(twin, twins)):
 			cause = firstCopyReclaimed
@@ -265,8 +268,8 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 		case p.couldNotRead(twin, k):
 			cause = firstCopyUnreadable
 		}
-		if !n.Waive(DuplicateWithOneID, cause) {
-			n.failPart(p, model.Violate("RTY-12",
+		if !ck.Waive(DuplicateWithOneID, cause) {
+			ck.failPart(p, model.Violate("RTY-12",
 				"offset %d is leased, although offset %d has the same ID", model.Offset(k.Offset), model.Offset(twin.Offset)))
 		}
 	}
@@ -300,12 +303,12 @@ func (n *Node) SectorFailed(key engine.Key) {
 
 // originalUnread accepts that a partition gives up an original, if its log has had a bad sector for
 // as long as the guarantees say (RTY-12).
-func (n *Node) originalUnread(p *partition, v event.OriginalUnread) {
+func (ck *duplicateChecker) originalUnread(p *partition, v event.OriginalUnread) {
 	const unreadableFor = 5 * time.Second
-	if p == nil || p.badSectorAt == 0 || !lasted(time.Duration(n.now()-p.badSectorAt), unreadableFor) {
+	if p == nil || p.badSectorAt == 0 || !lasted(time.Duration(ck.now()-p.badSectorAt), unreadableFor) {
 		return
 	}
-	if !n.hasBadSector(p, v.Offset) {
+	if !ck.hasBadSector(p, v.Offset) {
 		return
 	}
 	first := v.Offset
@@ -316,8 +319,8 @@ func (n *Node) originalUnread(p *partition, v event.OriginalUnread) {
 }
 
 // hasBadSector reports whether the segment that holds an offset has an unreadable page.
-func (n *Node) hasBadSector(p *partition, offset int64) bool {
-	d := n.Machine.Disk()
+func (ck *duplicateChecker) hasBadSector(p *partition, offset int64) bool {
+	d := ck.Machine.Disk()
 	for base := offset; base >= 0; base-- {
 		_, file, err := d.Lookup(d.Root(), p.directory()+"/"+segment.File{Base: base}.Name())
 		if err == nil {
@@ -376,12 +379,12 @@ func (p *partition) lostAny(records []*Copy) bool {
 
 // mayHaveLostOriginal reports whether a parent's record follows a damaged or expired record of its
 // message. The parent then delivers it, while a child may still have the original, or the reverse.
-func (n *Node) mayHaveLostOriginal(k *Copy) bool {
+func (ck *duplicateChecker) mayHaveLostOriginal(k *Copy) bool {
 	p := k.Node.cycle.all[k.home()]
 	if p == nil {
 		return false
 	}
-	earlier := slices.Clone(n.Messages.list[k.Message].tracked.copies)
+	earlier := slices.Clone(ck.Messages.list[k.Message].tracked.copies)
 	earlier = slices.DeleteFunc(earlier, func(twin *Copy) bool {
 		return twin.home() != k.home() || twin.Offset >= k.Offset
 	})

@@ -52,9 +52,9 @@ func TestChildDropsAnOriginalOnlyForItsRepeat(t *testing.T) {
 			child.records = []*Copy{s.standIn, add("t", 1, s.original)}
 			change(&s)
 
-			n.dropped(child, 1)
+			n.duplicates.dropped(child, 1)
 			if s.leasedLater {
-				n.checkNotDuplicate(child, s.repeat)
+				n.duplicates.checkNotDuplicate(child, s.repeat)
 			}
 		})
 		if name == legal {

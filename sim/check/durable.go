@@ -41,6 +41,13 @@ import (
 //
 // The first element of each path is the data directory, whose own entry the engine need not sync.
 
+// durableChecker checks that what an event calls durable would survive a power loss.
+type durableChecker struct {
+	*Node
+	tail      walTail
+	newBounds map[string]bool // directories not synced since this run gave them bounds
+}
+
 // Paths are relative to the root of the disk.
 const (
 	dataDir      = "data"
@@ -85,9 +92,9 @@ type newName struct {
 
 // Named records that the running task has created a file, or renamed one, at the given path.
 func (n *Node) Named(file string) {
-	n.checkNamed(file)
+	n.names.checkNamed(file)
 	if path.Base(file) == segment.BoundsFile {
-		n.newBounds[path.Dir(file)] = true
+		n.durable.newBounds[path.Dir(file)] = true
 	}
 	if key, inPartition := partitionAt(path.Dir(file)); inPartition {
 		if p := n.parts[key]; p != nil && file == p.journalPath() {
@@ -95,7 +102,7 @@ func (n *Node) Named(file string) {
 		}
 	}
 	if n.serving && path.Dir(file) == ingressPath && strings.HasSuffix(file, walSuffix) {
-		n.tail.named = newName{file, n.World.Current().ID(), n.run}
+		n.durable.tail.named = newName{file, n.World.Current().ID(), n.run}
 	}
 }
 
@@ -104,12 +111,12 @@ func (n *Node) Named(file string) {
 // learns of its failure, so no other task may sync the directory first. Like the other checks here,
 // this one fails without waiting for the sync to go wrong.
 func (n *Node) SyncsDir(dir string) {
-	delete(n.newBounds, dir)
-	named := n.tail.named
+	delete(n.durable.newBounds, dir)
+	named := n.durable.tail.named
 	if dir != ingressPath || named.path == "" || named.run != n.run {
 		return
 	}
-	n.tail.named = newName{}
+	n.durable.tail.named = newName{}
 	if task := n.World.Current(); task.ID() != named.task {
 		n.fail(model.Violate("INV-03",
 			"task %q syncs the WAL's directory before the creator of %s does, who would not learn of a failure",
@@ -127,97 +134,97 @@ type logTail struct {
 	stamp int64
 }
 
-// seeDurable verifies an event's durability claim against the disk.
-func (n *Node) seeDurable(v engine.Event) {
+// see verifies an event's durability claim against the disk.
+func (ck *durableChecker) see(v engine.Event) {
 	switch v := v.(type) {
 	case event.WAL:
-		n.durableWAL(v.Event)
+		ck.durableWAL(v.Event)
 	case event.Log:
-		if p := n.cycle.all[incKey{v.Key, v.Incarnation}]; p != nil && !p.gone && n.parts[v.Key] == p {
-			n.durableLog(p, v.Event)
+		if p := ck.cycle.all[incKey{v.Key, v.Incarnation}]; p != nil && !p.gone && ck.parts[v.Key] == p {
+			ck.durableLog(p, v.Event)
 		}
 	case event.Consumer:
-		n.durableConsumer(v.Event)
+		ck.durableConsumer(v.Event)
 	case dispatch.Checkpointed:
-		n.cachedCheckpoint(v.Seq)
+		ck.cachedCheckpoint(v.Seq)
 	case dispatch.DispatchFailed:
 		if !v.Gone {
-			n.checkReopened(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedCommit })
+			ck.checkReopened(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedCommit })
 		}
 	case event.RetentionFailed:
-		n.checkReopened(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedRound })
+		ck.checkReopened(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedRound })
 	case event.Opened:
 		for _, name := range []string{topicsPath, ingressPath} {
-			n.survives("INV-02", "engine opened", name, 0, 0)
+			ck.survives("INV-02", "engine opened", name, 0, 0)
 		}
-		n.staysGone("INV-10", "engine opened and removed the clean-shutdown marker", dataDir+"/clean")
-		n.durableMetastore("engine opened")
+		ck.staysGone("INV-10", "engine opened and removed the clean-shutdown marker", dataDir+"/clean")
+		ck.durableMetastore("engine opened")
 	case event.TopicCreated:
-		n.durableTopic("topic created", topicsPath+"/"+v.Topic.Name, v.Topic)
+		ck.durableTopic("topic created", topicsPath+"/"+v.Topic.Name, v.Topic)
 	case event.TopicAltered:
 		// While the directory of a purged topic is waiting to be renamed into place, either of its
 		// names may survive a power loss, and recovery accepts both.
-		if _, unplaced := n.expected.unplaced[v.Topic.Name]; !unplaced {
-			n.durableTopic("topic altered", topicsPath+"/"+v.Topic.Name, v.Topic)
+		if _, unplaced := ck.expected.state.unplaced[v.Topic.Name]; !unplaced {
+			ck.durableTopic("topic altered", topicsPath+"/"+v.Topic.Name, v.Topic)
 		}
 	case event.TopicPurged:
-		n.durableTopic("topic purged", nextPath(v.Topic.Name, v.Topic.ID), v.Topic)
+		ck.durableTopic("topic purged", nextPath(v.Topic.Name, v.Topic.ID), v.Topic)
 	case event.TopicDeleted:
-		n.durableMetastore("topic deleted")
+		ck.durableMetastore("topic deleted")
 	case event.TopicOpened:
-		n.namedDurably("topic opened", topicsPath+"/"+v.Topic.Name)
+		ck.names.namedDurably("topic opened", topicsPath+"/"+v.Topic.Name)
 	case event.StaleRemoved:
-		n.removedDurably("directory removed", topicsPath+"/"+v.Stale)
+		ck.names.removedDurably("directory removed", topicsPath+"/"+v.Stale)
 	case dispatch.Rerouted:
-		n.checkRerouteMarked(v)
+		ck.names.checkRerouteMarked(v)
 	case event.DirMarkedStale:
-		n.survives("INV-25", "directory renamed away", topicsPath+"/"+v.Stale, 0, 0)
+		ck.survives("INV-25", "directory renamed away", topicsPath+"/"+v.Stale, 0, 0)
 	}
 }
 
-// seeCoarse is the part of seeDurable that needs no model.
-func (n *Node) seeCoarse(v engine.Event) {
+// seeCoarse is the part of see that needs no model.
+func (ck *durableChecker) seeCoarse(v engine.Event) {
 	switch v := v.(type) {
 	case event.WAL:
-		n.seeLatch(v.Event)
-		n.durableWAL(v.Event)
+		ck.seeLatch(v.Event)
+		ck.durableWAL(v.Event)
 	case event.Opened:
-		n.seeDurable(v)
+		ck.see(v)
 	case event.Log:
 		commit, ok := v.Event.(segment.Committed)
 		if !ok {
 			return
 		}
 		topic, id := topicsPath+"/"+v.Key.Topic, make([]byte, len(v.Incarnation))
-		n.peek(topic+"/incarnation", 0, id)
-		file, _ := n.newest(fmt.Sprintf("%s/p%05d", topic, v.Key.Partition), logSuffix, uint64(commit.Base))
+		ck.peek(topic+"/incarnation", 0, id)
+		file, _ := ck.newest(fmt.Sprintf("%s/p%05d", topic, v.Key.Partition), logSuffix, uint64(commit.Base))
 		if file != "" && base.Incarnation(id) == v.Incarnation {
-			n.survives("INV-04", "commit visible", file, commit.At, wholeFile)
+			ck.survives("INV-04", "commit visible", file, commit.At, wholeFile)
 		}
 	}
 }
 
 // survives checks that a power loss could lose neither bytes [from, to) of a file nor a directory
 // entry on its path. to may be wholeFile. invariant and what are for the message of the violation.
-func (n *Node) survives(invariant, what, path string, from, to int64) {
-	n.checked[durableCheck]++
-	if lost := n.Machine.Disk().AtRisk(path, from, to); lost != "" {
-		n.fail(model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s",
+func (ck *durableChecker) survives(invariant, what, path string, from, to int64) {
+	ck.checked[durableCheck]++
+	if lost := ck.Machine.Disk().AtRisk(path, from, to); lost != "" {
+		ck.fail(model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s",
 			what, model.File(path), lost))
 	}
 }
 
 // staysGone checks that a power loss could not resurrect a removed file.
-func (n *Node) staysGone(invariant, what, path string) {
-	if n.Machine.Disk().MayReturn(path) {
-		n.fail(model.Violate(invariant, "%s, but a power loss now could bring back %s", what, model.File(path)))
+func (ck *durableChecker) staysGone(invariant, what, path string) {
+	if ck.Machine.Disk().MayReturn(path) {
+		ck.fail(model.Violate(invariant, "%s, but a power loss now could bring back %s", what, model.File(path)))
 	}
 }
 
 // staysCut checks that a power loss could not bring back the end of a truncated file.
-func (n *Node) staysCut(invariant, what, path string) {
-	if n.Machine.Disk().MayGrow(path) {
-		n.fail(model.Violate(invariant, "%s, but a power loss now could bring back the end of %s",
+func (ck *durableChecker) staysCut(invariant, what, path string) {
+	if ck.Machine.Disk().MayGrow(path) {
+		ck.fail(model.Violate(invariant, "%s, but a power loss now could bring back the end of %s",
 			what, model.File(path)))
 	}
 }
@@ -251,52 +258,52 @@ func (n *Node) newest(dir, suffix string, upTo uint64) (path string, size int64)
 }
 
 // durableWAL checks the WAL's guarantees W1 to W6.
-func (n *Node) durableWAL(v wal.Event) {
+func (ck *durableChecker) durableWAL(v wal.Event) {
 	switch v := v.(type) {
 	case wal.Recovered:
-		n.tail.torn = map[base.Key]bool{}
-		n.tail.logs = map[*partition]logTail{}
-		n.tail.latched = false
-		n.tail.file, n.tail.end = n.newest(ingressPath, walSuffix, v.Next)
-		n.survives("INV-03", "WAL opened", n.tail.file, n.frameAt(v.Checkpoint), wholeFile)
-		n.survives("INV-03", "WAL opened", pointPath, 0, wholeFile)
-		n.checkWALTidy()
+		ck.tail.torn = map[base.Key]bool{}
+		ck.tail.logs = map[*partition]logTail{}
+		ck.tail.latched = false
+		ck.tail.file, ck.tail.end = ck.newest(ingressPath, walSuffix, v.Next)
+		ck.survives("INV-03", "WAL opened", ck.tail.file, ck.frameAt(v.Checkpoint), wholeFile)
+		ck.survives("INV-03", "WAL opened", pointPath, 0, wholeFile)
+		ck.leftovers.checkWALTidy()
 	case wal.TailCut:
-		n.checkCut(v)
+		ck.leftovers.checkCut(v)
 	case wal.SegmentRolled:
-		n.tail.file = walPath(v.First)
-		n.tail.end = 0
-		n.survives("INV-03", "WAL segment created", n.tail.file, 0, 0)
+		ck.tail.file = walPath(v.First)
+		ck.tail.end = 0
+		ck.survives("INV-03", "WAL segment created", ck.tail.file, 0, 0)
 	case wal.Failed:
-		n.tail.latched = true
+		ck.tail.latched = true
 	case wal.RollFailed:
-		n.tail.failedRoll = v.File
-		n.tail.latched = n.tail.latched || failedAt(v.Err, "syncdir")
-		n.tail.named = newName{} // its creator knows that it must not use a file that was left
+		ck.tail.failedRoll = v.File
+		ck.tail.latched = ck.tail.latched || failedAt(v.Err, "syncdir")
+		ck.tail.named = newName{} // its creator knows that it must not use a file that was left
 	case wal.BatchSynced:
-		if v.Err == nil && n.tail.latched {
-			n.fail(model.Violate("INV-03",
+		if v.Err == nil && ck.tail.latched {
+			ck.fail(model.Violate("INV-03",
 				"records %d to %d were reported durable after the WAL had failed (WAL-11)",
 				v.First, v.Next-1))
 		}
 		// A write that runs out of space is either rolled back or followed by Failed.
 		if v.Err != nil && !vfs.IsNoSpace(v.Err) {
-			n.tail.latched = true
+			ck.tail.latched = true
 		}
 		if v.Err == nil {
-			n.survives("INV-03", "batch acknowledged as durable",
-				n.tail.file, n.tail.end, n.tail.end+int64(v.Bytes))
-			n.tail.end += int64(v.Bytes)
+			ck.survives("INV-03", "batch acknowledged as durable",
+				ck.tail.file, ck.tail.end, ck.tail.end+int64(v.Bytes))
+			ck.tail.end += int64(v.Bytes)
 		}
 	case wal.CheckpointSynced:
 		if v.Err == nil {
-			n.durableCheckpoint(v.Seq)
+			ck.durableCheckpoint(v.Seq)
 		}
 	case wal.SegmentRemoved:
 		if v.Err != nil {
-			n.tail.failed = v.First
-		} else if v.First != n.tail.failed {
-			n.staysGone("INV-03", "WAL segment removed", walPath(v.First))
+			ck.tail.failed = v.First
+		} else if v.First != ck.tail.failed {
+			ck.staysGone("INV-03", "WAL segment removed", walPath(v.First))
 		}
 	}
 }
@@ -305,33 +312,33 @@ func (n *Node) durableWAL(v wal.Event) {
 func walPath(first uint64) string { return fmt.Sprintf("%s/%020d%s", ingressPath, first, walSuffix) }
 
 // durableCheckpoint checks that the file durably holds this checkpoint or a later one.
-func (n *Node) durableCheckpoint(seq uint64) {
-	if n.Machine.Disk().AtRisk(pointPath, 0, wholeFile) == "" {
+func (ck *durableChecker) durableCheckpoint(seq uint64) {
+	if ck.Machine.Disk().AtRisk(pointPath, 0, wholeFile) == "" {
 		return // the durable contents are those that were stored last
 	}
-	b, there := n.Machine.Disk().DurableFile(pointPath)
+	b, there := ck.Machine.Disk().DurableFile(pointPath)
 	if there && len(b) >= 8 && binary.BigEndian.Uint64(b) < seq {
-		n.fail(model.Violate("INV-03", "checkpoint %d was reported durable, but the disk has %d",
+		ck.fail(model.Violate("INV-03", "checkpoint %d was reported durable, but the disk has %d",
 			seq, binary.BigEndian.Uint64(b)))
 	}
 }
 
 // cachedCheckpoint checks that a killed process leaves this checkpoint, or a later one, in the page
 // cache.
-func (n *Node) cachedCheckpoint(seq uint64) {
+func (ck *durableChecker) cachedCheckpoint(seq uint64) {
 	var b [8]byte
-	if n.peek(pointPath, 0, b[:]) == len(b) && binary.BigEndian.Uint64(b[:]) < seq {
-		n.fail(model.Violate("INV-03", "checkpoint %d was reported stored, but the file holds %d",
+	if ck.peek(pointPath, 0, b[:]) == len(b) && binary.BigEndian.Uint64(b[:]) < seq {
+		ck.fail(model.Violate("INV-03", "checkpoint %d was reported stored, but the file holds %d",
 			seq, binary.BigEndian.Uint64(b[:])))
 	}
 }
 
 // frameAt returns the position of a record's frame in the last WAL file, or the file size if there
 // is no such frame. Earlier bytes were already durable.
-func (n *Node) frameAt(seq uint64) int64 {
+func (ck *durableChecker) frameAt(seq uint64) int64 {
 	var b [record.WALHeaderSize]byte
-	for at := int64(0); at < n.tail.end; {
-		if n.peek(n.tail.file, at, b[:]) < len(b) {
+	for at := int64(0); at < ck.tail.end; {
+		if ck.peek(ck.tail.file, at, b[:]) < len(b) {
 			return at
 		}
 		h, err := record.ParseWALHeader(b[:])
@@ -340,7 +347,7 @@ func (n *Node) frameAt(seq uint64) int64 {
 		}
 		at += int64(h.Size())
 	}
-	return n.tail.end
+	return ck.tail.end
 }
 
 // directory returns the path of the partition's directory.
@@ -349,112 +356,112 @@ func (p *partition) directory() string {
 }
 
 // durableLog checks a partition log's guarantees LOG-02 and LOG-24.
-func (n *Node) durableLog(p *partition, v segment.Event) {
-	tail := n.tail.logs[p]
+func (ck *durableChecker) durableLog(p *partition, v segment.Event) {
+	tail := ck.tail.logs[p]
 	switch v := v.(type) {
 	case segment.Recovered:
 		tail = logTail{}
 		if v.Next > v.Oldest { // an empty log does not remember its last timestamp
 			tail.stamp = p.stamp
 		}
-		p.logFile, tail.end = n.newest(p.directory(), logSuffix, uint64(v.Next))
+		p.logFile, tail.end = ck.newest(p.directory(), logSuffix, uint64(v.Next))
 		if p.logFile != "" {
-			n.survives("INV-04", "partition log opened", p.logFile, 0, wholeFile)
+			ck.survives("INV-04", "partition log opened", p.logFile, 0, wholeFile)
 		}
-		n.checkLogTidy(p, v.Oldest)
+		ck.leftovers.checkLogTidy(p, v.Oldest)
 	case segment.Rolled:
-		n.checkSealed(p, tail)
+		ck.checkSealed(p, tail)
 		tail.end = 0
 		p.logFile = fmt.Sprintf("%s/%020d%s", p.directory(), v.Base, logSuffix)
-		n.survives("INV-04", "segment created", p.logFile, 0, 0)
+		ck.survives("INV-04", "segment created", p.logFile, 0, 0)
 	case segment.Committed:
 		tail.end += v.Bytes
-		n.failPart(p, n.stampsRise(p, tail.stamp, v))
+		ck.failPart(p, ck.stampsRise(p, tail.stamp, v))
 		tail.stamp = v.StampMs
 		p.stamp = v.StampMs
 		if tail.poisoned {
-			n.failPart(p, model.Violate("INV-04",
+			ck.failPart(p, model.Violate("INV-04",
 				"offsets %d to %d were committed to a failed log that was not reopened (LOG-25)",
 				v.Base, v.Next-1))
 		}
 		if p.logFile != "" {
-			n.survives("INV-04", "commit visible", p.logFile, v.At, wholeFile)
+			ck.survives("INV-04", "commit visible", p.logFile, v.At, wholeFile)
 		}
-		if n.isMountPoint(p.key.Topic) { // without this file, the next start may empty the directory
-			n.survives("INV-25", "commit visible", n.MountPoint+"/incarnation", 0, wholeFile)
+		if ck.isMountPoint(p.key.Topic) { // without this file, the next start may empty the directory
+			ck.survives("INV-25", "commit visible", ck.MountPoint+"/incarnation", 0, wholeFile)
 		}
 	case segment.Poisoned:
 		tail.poisoned = true
 	case segment.CommitFailed:
-		n.afterFailedCommit(p, tail, v.Err)
+		ck.afterFailedCommit(p, tail, v.Err)
 	}
-	if n.tail.logs == nil { // first log opened in this run
-		n.tail.logs = map[*partition]logTail{}
+	if ck.tail.logs == nil { // first log opened in this run
+		ck.tail.logs = map[*partition]logTail{}
 	}
-	n.tail.logs[p] = tail
+	ck.tail.logs[p] = tail
 }
 
 // checkSealed checks that the file which a roll has sealed durably ends with its last frame.
-func (n *Node) checkSealed(p *partition, tail logTail) {
+func (ck *durableChecker) checkSealed(p *partition, tail logTail) {
 	if p.logFile == "" {
 		return
 	}
-	if n.peek(p.logFile, tail.end, make([]byte, 1)) > 0 {
-		n.failPart(p, model.Violate("INV-04", "%s was sealed with bytes after its last frame", p.logFile))
+	if ck.peek(p.logFile, tail.end, make([]byte, 1)) > 0 {
+		ck.failPart(p, model.Violate("INV-04", "%s was sealed with bytes after its last frame", p.logFile))
 	}
-	n.staysCut("INV-04", "segment sealed", p.logFile)
+	ck.staysCut("INV-04", "segment sealed", p.logFile)
 }
 
 // afterFailedCommit checks that a log either rejects further commits or has rolled back to its
 // previous end (LOG-06, LOG-25).
-func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
-	d := n.Machine.Disk()
+func (ck *durableChecker) afterFailedCommit(p *partition, tail logTail, err error) {
+	d := ck.Machine.Disk()
 	switch {
 	case tail.poisoned:
 	case failedAt(err, "sync"):
-		n.failPart(p, model.Violate("INV-04",
+		ck.failPart(p, model.Violate("INV-04",
 			"the log still accepts commits after a failed sync (LOG-25): %v", err))
-	case failedAt(err, "truncate") && n.onlyZerosFrom(p.logFile, tail.end): // only padding is left
+	case failedAt(err, "truncate") && ck.onlyZerosFrom(p.logFile, tail.end): // only padding is left
 	case p.logFile != "":
 		if info, _, err := d.Lookup(d.Root(), p.logFile); err == nil && info.Size != tail.end {
-			n.failPart(p, model.Violate("INV-04",
+			ck.failPart(p, model.Violate("INV-04",
 				"a failed commit left %s with %d bytes, of which only %d are committed (LOG-06)",
 				p.logFile, info.Size, tail.end))
 		}
-		n.staysCut("INV-04", "commit rolled back", p.logFile)
+		ck.staysCut("INV-04", "commit rolled back", p.logFile)
 	}
 }
 
 // onlyZerosFrom reports whether a file has nothing but padding from a position on.
-func (n *Node) onlyZerosFrom(path string, at int64) bool {
+func (ck *durableChecker) onlyZerosFrom(path string, at int64) bool {
 	b := make([]byte, 1<<20)
-	return len(bytes.TrimRight(b[:n.peek(path, at, b)], "\x00")) == 0
+	return len(bytes.TrimRight(b[:ck.peek(path, at, b)], "\x00")) == 0
 }
 
 // checkReopened checks that the engine reopens a poisoned log before using it again (LOG-25).
 // Commits and retention may each fail once, which is how they learn of the poisoning. flag selects
 // the field that records whether this caller has had its failure.
-func (n *Node) checkReopened(key engine.Key, err error, flag func(*logTail) *bool) {
-	p := n.parts[key]
-	tail, known := n.tail.logs[p]
+func (ck *durableChecker) checkReopened(key engine.Key, err error, flag func(*logTail) *bool) {
+	p := ck.parts[key]
+	tail, known := ck.tail.logs[p]
 	if p == nil || p.gone || !known || !tail.poisoned {
 		return
 	}
 	var poison *segment.PoisonedError
 	if errors.As(err, &poison) && *flag(&tail) {
-		n.failPart(p, model.Violate("INV-04",
+		ck.failPart(p, model.Violate("INV-04",
 			"a failed log was reused without being reopened (LOG-25): %v", err))
 	}
 	*flag(&tail) = true
-	n.tail.logs[p] = tail
+	ck.tail.logs[p] = tail
 }
 
 // stampsRise checks that commit times never decrease. before is the newest record's commit
 // time, or 0 if unknown. After bit rot, or a power loss that left garbage, the log may not know it
 // either.
-func (n *Node) stampsRise(p *partition, before int64, v segment.Committed) error {
-	if v.StampMs >= before || n.Waive(WrongTimestamp, n.corruptionCause(p)) ||
-		n.waiveLie(WrongTimestamp) {
+func (ck *durableChecker) stampsRise(p *partition, before int64, v segment.Committed) error {
+	if v.StampMs >= before || ck.Waive(WrongTimestamp, ck.corruptionCause(p)) ||
+		ck.waiveLie(WrongTimestamp) {
 		return nil
 	}
 	return model.Violate("INV-29", "offset %d has timestamp %d, before its predecessor's %d (Q-53)",
@@ -464,8 +471,8 @@ func (n *Node) stampsRise(p *partition, before int64, v segment.Committed) error
 // Unlinked checks that the log's new start offset is durable before a segment file is removed.
 // Otherwise a crash would leave a log whose oldest file is missing (RET-04).
 func (n *Node) Unlinked(file string) {
-	n.runUnlinked(file)
-	n.checkRemovalOrder(file)
+	n.ledger.runUnlinked(file)
+	n.names.checkRemovalOrder(file)
 	name := path.Base(file)
 	dir := path.Dir(file)
 	key, inPartition := partitionAt(dir)
@@ -479,7 +486,7 @@ func (n *Node) Unlinked(file string) {
 	}
 
 	// After a failed sync, the disk may still have an earlier bounds file.
-	if n.newBounds[dir] {
+	if n.durable.newBounds[dir] {
 		n.failPart(p, model.Violate("INV-29",
 			"%s was removed before the name of a new bounds file was synced (RET-04)", name))
 	}
@@ -518,44 +525,44 @@ func partitionAt(dir string) (key engine.Key, ok bool) {
 }
 
 // durableConsumer checks the consumer state guarantees COM-15, COM-23 and COM-29.
-func (n *Node) durableConsumer(v committer.Event) {
+func (ck *durableChecker) durableConsumer(v committer.Event) {
 	switch v := v.(type) {
 	case committer.WindowWritten:
-		if n.tail.torn == nil { // no log has been opened in this run yet
-			n.tail.torn = map[base.Key]bool{}
+		if ck.tail.torn == nil { // no log has been opened in this run yet
+			ck.tail.torn = map[base.Key]bool{}
 		}
 		if v.Err == nil || failedAt(v.Err, "write") {
-			n.tail.torn[v.Key] = v.Err != nil
+			ck.tail.torn[v.Key] = v.Err != nil
 		}
-		if p := n.partOf(v.Key); v.Err == nil && p != nil {
-			n.holdsRecord(p, "window written", v.Slot, v.Sequence)
+		if p := ck.partOf(v.Key); v.Err == nil && p != nil {
+			ck.holdsRecord(p, "window written", v.Slot, v.Sequence)
 		}
 	case committer.Primed:
 		if v.Err == nil {
-			delete(n.tail.torn, v.Key)
+			delete(ck.tail.torn, v.Key)
 		}
-		if p := n.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
-			n.durableSlot(p, "partition primed", v.Anchor)
+		if p := ck.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
+			ck.durableSlot(p, "partition primed", v.Anchor)
 		}
 	case committer.WrittenOut:
 		switch {
-		case v.Err == nil && n.tail.torn[v.Key]:
-			n.fail(model.Violate("INV-12",
+		case v.Err == nil && ck.tail.torn[v.Key]:
+			ck.fail(model.Violate("INV-12",
 				"%v was written out although the last write or sync of its window had failed (COM-16)", v.Key))
-		case failedAt(v.Err, "sync") && n.tail.torn != nil:
-			n.tail.torn[v.Key] = true
+		case failedAt(v.Err, "sync") && ck.tail.torn != nil:
+			ck.tail.torn[v.Key] = true
 		}
-		if p := n.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
-			n.holdsRecord(p, "window written out", v.Slot, v.Sequence)
-			n.durableSlot(p, "window written out", v.Slot)
+		if p := ck.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
+			ck.holdsRecord(p, "window written out", v.Slot, v.Sequence)
+			ck.durableSlot(p, "window written out", v.Slot)
 		}
 	case committer.OffsetFileWritten:
-		if p := n.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
+		if p := ck.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
 			if v.Durable {
-				n.survives("INV-14", "consumer.offset updated",
+				ck.survives("INV-14", "consumer.offset updated",
 					p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
 			}
-			n.holdsFrontier(p, v.Frontier)
+			ck.holdsFrontier(p, v.Frontier)
 		}
 	}
 }
@@ -569,10 +576,10 @@ func failedAt(err error, op string) bool {
 
 // holdsRecord checks that the visible contents of a slot are the complete record that the event
 // describes.
-func (n *Node) holdsRecord(p *partition, what string, slot int, sequence uint64) {
+func (ck *durableChecker) holdsRecord(p *partition, what string, slot int, sequence uint64) {
 	var b [aheadSlot]byte
-	held := n.peek(p.directory()+"/"+committer.AheadFile, int64(slot)*aheadSlot, b[:])
-	if held == 0 || n.waiveFileChecks(p) {
+	held := ck.peek(p.directory()+"/"+committer.AheadFile, int64(slot)*aheadSlot, b[:])
+	if held == 0 || ck.waiveFileChecks(p) {
 		return // the directory was moved meanwhile
 	}
 	end := aheadHeader + int64(binary.LittleEndian.Uint32(b[aheadLength:]))
@@ -583,87 +590,87 @@ func (n *Node) holdsRecord(p *partition, what string, slot int, sequence uint64)
 	has := binary.LittleEndian.Uint64(b[aheadSeq:])
 	intact := end <= aheadSlot && binary.LittleEndian.Uint32(b[aheadSum:]) == sum()
 	if has != sequence || !intact {
-		n.failPart(p, model.Violate("INV-12",
+		ck.failPart(p, model.Violate("INV-12",
 			"%s with sequence number %d, but slot %d is incomplete or stale: it has %d",
 			what, sequence, slot, has))
 	}
 }
 
 // holdsFrontier checks that consumer.offset holds the frontier that was written.
-func (n *Node) holdsFrontier(p *partition, frontier int64) {
+func (ck *durableChecker) holdsFrontier(p *partition, frontier int64) {
 	var b [8]byte
-	held := n.peek(p.directory()+"/"+committer.OffsetFile, 0, b[:])
+	held := ck.peek(p.directory()+"/"+committer.OffsetFile, 0, b[:])
 	has := int64(binary.BigEndian.Uint64(b[:]))
-	if held > 0 && has != frontier && !n.waiveFileChecks(p) {
-		n.failPart(p, model.Violate("INV-14",
+	if held > 0 && has != frontier && !ck.waiveFileChecks(p) {
+		ck.failPart(p, model.Violate("INV-14",
 			"%d was written to consumer.offset, but the file holds %d", frontier, has))
 	}
 }
 
 // durableSlot checks that a slot's record is durable. For slot -1 it checks only the file's
 // directory entry.
-func (n *Node) durableSlot(p *partition, what string, slot int) {
+func (ck *durableChecker) durableSlot(p *partition, what string, slot int) {
 	path := p.directory() + "/" + committer.AheadFile
 	var header [aheadHeader]byte
 	from := int64(max(slot, 0)) * aheadSlot
-	if slot < 0 || n.peek(path, from, header[:]) < len(header) {
-		n.survives("INV-12", what, path, 0, 0)
+	if slot < 0 || ck.peek(path, from, header[:]) < len(header) {
+		ck.survives("INV-12", what, path, 0, 0)
 		return
 	}
 	payload := int64(binary.LittleEndian.Uint32(header[aheadLength:]))
-	n.survives("INV-12", what, path, from, from+aheadHeader+payload)
+	ck.survives("INV-12", what, path, from, from+aheadHeader+payload)
 }
 
 // durableTopic checks that a power loss now could lose no part of a new topic: its directory, its
 // incarnation file, its partitions, and the metastore.
-func (n *Node) durableTopic(what, dir string, t metastore.Topic) {
-	if n.cluster != nil {
+func (ck *durableChecker) durableTopic(what, dir string, t metastore.Topic) {
+	if ck.cluster != nil {
 		return // in a cluster the metastore commits the topic first, and directories follow
 	}
-	n.survives("INV-25", what, dir+"/incarnation", 0, wholeFile)
+	ck.survives("INV-25", what, dir+"/incarnation", 0, wholeFile)
 	for i := range t.Partitions {
-		n.survives("INV-25", what, fmt.Sprintf("%s/p%05d", dir, i), 0, 0)
+		ck.survives("INV-25", what, fmt.Sprintf("%s/p%05d", dir, i), 0, 0)
 	}
-	n.durableMetastore(what)
+	ck.durableMetastore(what)
 }
 
 // durableMetastore checks the files of a metastore without Raft.
-func (n *Node) durableMetastore(what string) {
-	n.survives("INV-25", what, snapshotFile, 0, wholeFile)
-	n.survives("INV-25", what, journalFile, 0, wholeFile)
+func (ck *durableChecker) durableMetastore(what string) {
+	ck.survives("INV-25", what, snapshotFile, 0, wholeFile)
+	ck.survives("INV-25", what, journalFile, 0, wholeFile)
 }
 
 // inPredecessor reports whether p's path leads to the files of an incarnation that has ended, as it
 // does until a purge has put the new directory in place.
-func (n *Node) inPredecessor(p *partition) bool {
-	s := n.incarnationIn(p.key.Topic)
+func (ck *durableChecker) inPredecessor(p *partition) bool {
+	s := ck.incarnationIn(p.key.Topic)
 	return s != nil && s.gone && s.key.incarnation != p.topic.ID
 }
 
 // durableAtStop checks the state after a graceful stop.
-func (n *Node) durableAtStop() {
-	n.allConfirmed()
-	n.checkWALClosed()
-	if left := n.Machine.Disk().Held(""); left > 0 {
-		n.fail(model.Violate("INV-32",
+func (ck *durableChecker) durableAtStop() {
+	ck.copies.allConfirmed()
+	ck.names.checkWALClosed()
+	if left := ck.Machine.Disk().Held(""); left > 0 {
+		ck.fail(model.Violate("INV-32",
 			"%d files and directories are still open after the engine stopped", left))
 	}
-	for _, p := range n.order {
-		if p.slots.levelled && !n.waiveFileChecks(p) { // COM-31
-			n.survives("INV-10", "engine stopped", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
+	for _, p := range ck.order {
+		if p.slots.levelled && !ck.waiveFileChecks(p) { // COM-31
+			ck.survives("INV-10", "engine stopped", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
 		}
 		p.slots.levelled = false
-		if n.parts[p.key] == p && !n.waiveFileChecks(p) {
-			n.durablySettled(p)
-			n.checkSaved(p, "engine stopped")
-			if n.inheritsJournal(p) && !p.refused {
-				n.failPart(p, model.Violate("Q-08",
+		if ck.parts[p.key] == p && !ck.waiveFileChecks(p) {
+			ck.durablySettled(p)
+			ck.ledger.checkSaved(p, "engine stopped")
+			if ck.ledger.inheritsJournal(p) && !p.refused {
+				ck.failPart(p, model.Violate("Q-08",
 					"the engine stopped without replacing the journal of a killed process"))
 			}
 		}
 	}
-	n.survives("INV-10", "engine stopped", dataDir+"/clean", 0, wholeFile)
-	n.survives("INV-10", "engine stopped", pointPath, 0, wholeFile)
+	ck.survives("INV-10", "engine stopped", dataDir+"/clean", 0, wholeFile)
+	ck.survives("INV-10", "engine stopped", pointPath, 0, wholeFile)
 }
 
 // After a graceful stop, every partition's consumer state is read directly from disk, so that the
@@ -672,9 +679,9 @@ func (n *Node) durableAtStop() {
 // durablySettled checks that a partition's files hold its lease table's entire state, and that they
 // would survive a power loss. Without a lease table only the latter applies, because an earlier run
 // may have left the files in the page cache.
-func (n *Node) durablySettled(p *partition) {
-	if file := p.directory() + "/" + committer.AheadFile; n.isThere(file) && !n.inPredecessor(p) {
-		n.survives("INV-10", "engine stopped", file, 0, wholeFile)
+func (ck *durableChecker) durablySettled(p *partition) {
+	if file := p.directory() + "/" + committer.AheadFile; ck.expected.isThere(file) && !ck.inPredecessor(p) {
+		ck.survives("INV-10", "engine stopped", file, 0, wholeFile)
 	}
 	committed, open := p.model.Committed()
 	nothingSettled := committed < 0 && p.model.Ahead() == 0
@@ -682,20 +689,20 @@ func (n *Node) durablySettled(p *partition) {
 		return
 	}
 
-	root, err := disk.FS(n.Machine.Disk().Clone()).OpenRoot(p.directory(), false)
+	root, err := disk.FS(ck.Machine.Disk().Clone()).OpenRoot(p.directory(), false)
 	if err != nil {
 		return // its topic's directory is being renamed
 	}
 	defer root.Close()
 	s, _, err := committer.Recover(root, p.identity(), p.model.HW)
 	if err != nil {
-		n.failPart(p, errors.Join(model.Violate("INV-10",
+		ck.failPart(p, errors.Join(model.Violate("INV-10",
 			"consumer state is unreadable after a graceful stop"), err))
 		return
 	}
 	onDisk := &model.Snapshot{Committed: s.Committed, Ahead: s.Ahead}
 	if missing, lost := p.model.Missing(p.model.Stopping(), onDisk); lost {
-		n.failPart(p, model.Violate("INV-10",
+		ck.failPart(p, model.Violate("INV-10",
 			"after a graceful stop, settled offset %d is missing from the files: their frontier is %d, the lease table's was %d",
 			model.Offset(missing), s.Committed, committed))
 	}

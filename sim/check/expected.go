@@ -21,6 +21,12 @@ import (
 // consumer state that was not written in full (INV-13), and the new directory of a purged topic
 // that could not be renamed into place (INV-31).
 
+// expectedChecker checks that the engine takes no failed file operation for a success.
+type expectedChecker struct {
+	*Node
+	state expected
+}
+
 // expected records the file operations that failed in this run, for which the engine must not
 // assume success.
 type expected struct {
@@ -39,32 +45,32 @@ func newExpected() expected {
 	return expected{map[engine.Key]bool{}, map[string]unplaced{}}
 }
 
-func (n *Node) seeExpected(v engine.Event) {
+func (ck *expectedChecker) see(v engine.Event) {
 	switch v := v.(type) {
 	case event.Consumer:
 		if w, ok := v.Event.(committer.WindowWritten); ok {
 			key := engine.Key{Topic: w.Key.Topic, Partition: w.Key.Partition}
-			delete(n.expected.partial, key)
+			delete(ck.state.partial, key)
 			if w.Err != nil || w.Stored < w.Ahead {
-				n.expected.partial[key] = true
+				ck.state.partial[key] = true
 			}
 		}
 	case event.RetireFailed:
-		n.unplaced(v.Name)
+		ck.unplaced(v.Name)
 	case event.TidyFailed:
-		if _, ok := n.expected.unplaced[v.Name]; ok {
-			n.unplaced(v.Name)
+		if _, ok := ck.state.unplaced[v.Name]; ok {
+			ck.unplaced(v.Name)
 		}
 	case event.TopicPurged:
 		// The old directory must have been in place, or the purge would have failed.
-		delete(n.expected.unplaced, v.Topic.Name)
+		delete(ck.state.unplaced, v.Topic.Name)
 	}
 }
 
 // unplaced records a failed attempt to rename a topic's directory into place.
-func (n *Node) unplaced(name string) {
-	next := nextPath(name, n.Incarnation(name))
-	n.expected.unplaced[name] = unplaced{at: n.now(), next: n.isThere(next)}
+func (ck *expectedChecker) unplaced(name string) {
+	next := nextPath(name, ck.Incarnation(name))
+	ck.state.unplaced[name] = unplaced{at: ck.now(), next: ck.isThere(next)}
 }
 
 // nextPath is the path of an incarnation's directory until the topic's name is free.
@@ -72,8 +78,8 @@ func nextPath(name string, incarnation base.Incarnation) string {
 	return topicsPath + "/" + name + ".next-" + string(incarnation)
 }
 
-func (n *Node) isThere(path string) bool {
-	_, _, err := n.Machine.Disk().Lookup(n.Machine.Disk().Root(), path)
+func (ck *expectedChecker) isThere(path string) bool {
+	_, _, err := ck.Machine.Disk().Lookup(ck.Machine.Disk().Root(), path)
 	return err == nil
 }
 
@@ -82,20 +88,20 @@ func (n *Node) MatchesDisk(describe func(topic string) (private.TopicView, error
 	if !n.serving || n.closing {
 		return
 	}
-	n.written(describe)
-	n.placed(describe)
+	n.expected.written(describe)
+	n.expected.placed(describe)
 }
 
 // written checks that the engine does not report a partition's consumer state as saved when its
 // last window write failed, or could not hold all acks. If the engine believed that, it could close
 // the partition as idle and lose those acks (INV-13, COM-36).
-func (n *Node) written(describe func(string) (private.TopicView, error)) {
-	keys := slices.SortedFunc(maps.Keys(n.expected.partial), func(a, b engine.Key) int {
+func (ck *expectedChecker) written(describe func(string) (private.TopicView, error)) {
+	keys := slices.SortedFunc(maps.Keys(ck.state.partial), func(a, b engine.Key) int {
 		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 	for _, key := range keys {
-		delete(n.expected.partial, key)
-		p := n.parts[key]
+		delete(ck.state.partial, key)
+		p := ck.parts[key]
 		view, err := describe(key.Topic)
 		if err != nil || p == nil || p.gone {
 			continue
@@ -105,7 +111,7 @@ func (n *Node) written(describe func(string) (private.TopicView, error)) {
 		}
 		if view.Partitions[key.Partition].Written && !p.model.IsWritten() {
 			committed, _ := p.model.Committed()
-			n.failPart(p, model.Violate("INV-13",
+			ck.failPart(p, model.Violate("INV-13",
 				"the engine treats the files as complete (frontier %d, %d ahead), but the last window was not written in full",
 				committed, p.model.Ahead()))
 		}
@@ -115,26 +121,26 @@ func (n *Node) written(describe func(string) (private.TopicView, error)) {
 // placed checks that a purged topic's new directory is renamed into place and that the engine
 // notices, because it serves no messages until then (INV-31). A background task retries the rename
 // after a delay and after its other work.
-func (n *Node) placed(describe func(string) (private.TopicView, error)) {
-	if len(n.expected.unplaced) == 0 || n.waivePause(UncheckedDeadline, 5*time.Second) {
+func (ck *expectedChecker) placed(describe func(string) (private.TopicView, error)) {
+	if len(ck.state.unplaced) == 0 || ck.waivePause(UncheckedDeadline, 5*time.Second) {
 		return
 	}
-	for _, name := range slices.Sorted(maps.Keys(n.expected.unplaced)) {
+	for _, name := range slices.Sorted(maps.Keys(ck.state.unplaced)) {
 		view, err := describe(name)
 		if err != nil || view.Placed {
-			delete(n.expected.unplaced, name)
+			delete(ck.state.unplaced, name)
 			continue
 		}
-		u := n.expected.unplaced[name]
+		u := ck.state.unplaced[name]
 		// The directory was renamed, no failure has been reported since, and no task is working on
 		// it.
-		if u.next && !n.isThere(nextPath(name, view.Topic.ID)) {
-			n.fail(model.Violate("INV-31",
+		if u.next && !ck.isThere(nextPath(name, view.Topic.ID)) {
+			ck.fail(model.Violate("INV-31",
 				"at quiescence, the directory for %s is in place after a purge, but the engine has not noticed", name))
 		}
-		rested := time.Duration(n.now() - max(u.at, n.cycle.tidiedAt))
-		if rested > tidyBackoff+n.slack()+maxDrift(tidyBackoff) {
-			n.fail(model.Violate("INV-31",
+		rested := time.Duration(ck.now() - max(u.at, ck.cycle.tidiedAt))
+		if rested > tidyBackoff+ck.slack()+maxDrift(tidyBackoff) {
+			ck.fail(model.Violate("INV-31",
 				"at quiescence, the directory for %s is not in place after a purge, and there has been no retry for %v",
 				name, rested))
 		}

@@ -79,8 +79,8 @@ func (n *Node) Idle(since env.Instant, after time.Duration) {
 	}
 	closing := 2*committer.OffsetFileEvery + n.Interval + n.tick
 	limit := after + after/4 + closing + 2*n.slack() + 5*time.Second
-	for _, topic := range n.topics {
-		for _, queue := range n.waiters[topic].live { // order-free: any parked request is enough
+	for _, topic := range n.waiters.topics {
+		for _, queue := range n.waiters.queues[topic].live { // order-free: any parked request is enough
 			if len(queue) > 0 {
 				return // a partition with parked requests is not closed
 			}
@@ -103,7 +103,7 @@ func (n *Node) Idle(since env.Instant, after time.Duration) {
 				continue
 			}
 		}
-		from := max(int64(since), busy, p.movedAt, p.expiredAt, p.failedAt, n.waitedAt,
+		from := max(int64(since), busy, p.movedAt, p.expiredAt, p.failedAt, n.waiters.waitedAt,
 			int64(n.booted), int64(n.pausedUntil))
 		if unused := time.Duration(n.now() - from); unused > limit+maxDrift(limit) {
 			n.failPart(p, model.Violate("INV-32",

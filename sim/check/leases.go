@@ -21,9 +21,12 @@ import (
 // learns that the response was sent (RTY-16). A lease that a consumer has received must then
 // outlast a graceful stop or a move: the partition's next ledger resumes it (RTY-17).
 
+// leaseChecker checks that a tracked topic's leases last as long as they should.
+type leaseChecker struct{ *Node }
+
 // checkOffer checks an expired lease that no consumer received: it must not have lasted longer than
 // an offer (RTY-16). If the owner restarted the lease, checkRestart has checked that instead.
-func (n *Node) checkOffer(p *partition, t *terms, expiry env.Instant) {
+func (ck *leaseChecker) checkOffer(p *partition, t *terms, expiry env.Instant) {
 	k := p.recordAt(t.offset)
 	if k == nil || !t.delivered || t.received != 0 || t.restarted || t.resumed {
 		return
@@ -32,9 +35,9 @@ func (n *Node) checkOffer(p *partition, t *terms, expiry env.Instant) {
 	if t.length <= limit {
 		return
 	}
-	n.Goal("RTY-16 offer expired")
+	ck.Goal("RTY-16 offer expired")
 	if lasted := expiry.Sub(t.began); lasted > limit {
-		n.failPart(p, model.Violate("RTY-16",
+		ck.failPart(p, model.Violate("RTY-16",
 			"offset %d was leased for %v, although no consumer received it", model.Offset(t.offset), lasted))
 	}
 }
@@ -48,7 +51,7 @@ func (n *Node) Keeping(ds []*engine.Delivery) {
 }
 
 // leaseConfirmed checks that a lease which has reached its consumer has its full length.
-func (n *Node) leaseConfirmed(p *partition, t *terms) {
+func (ck *leaseChecker) leaseConfirmed(p *partition, t *terms) {
 	t.confirmed = true
 	lease, _ := p.model.Lease(t.offset)
 	lasts := env.Instant(lease.Expiry).Sub(t.began)
@@ -56,7 +59,7 @@ func (n *Node) leaseConfirmed(p *partition, t *terms) {
 	// confirmation first. The lease may then have any length.
 	extended := t.extension != 0 || t.action.Op == private.OpExtend && t.action.For != 0
 	if t.tracked && !extended && !t.interrupted && lasts < t.length {
-		n.failPart(p, model.Violate("RTY-16",
+		ck.failPart(p, model.Violate("RTY-16",
 			"the lease of offset %d is confirmed for %v instead of %v", model.Offset(t.offset), lasts, t.length))
 	}
 }
@@ -84,13 +87,13 @@ func (m *Messages) oweLeases(p *partition) {
 // checkOwed checks that a ledger starts with the leases that oweLeases noted. A former owner is
 // exempt. It may restart with stale metadata and open its old copy of the partition, but the leases
 // now belong to the new owner.
-func (n *Node) checkOwed(p *partition, s ledger.State) {
+func (ck *leaseChecker) checkOwed(p *partition, s ledger.State) {
 	if p.left {
 		return
 	}
 	for _, o := range slices.Sorted(maps.Keys(p.owed)) {
 		if s.Leases[o].Nonce != p.owed[o] {
-			n.failPart(p, model.Violate("RTY-17",
+			ck.failPart(p, model.Violate("RTY-17",
 				"the lease of offset %d has not outlasted a graceful stop or a move", model.Offset(o)))
 		}
 	}
@@ -99,16 +102,16 @@ func (n *Node) checkOwed(p *partition, s ledger.State) {
 
 // leaseResumed checks a lease that a new ledger has resumed.
 // Package history checks, from what clients saw, that a lease holds until its end.
-func (n *Node) leaseResumed(p *partition, v event.LeaseResumed) {
+func (ck *leaseChecker) leaseResumed(p *partition, v event.LeaseResumed) {
 	l, nonce := v.Lease, int64(v.Lease.Nonce)
-	t := n.Messages.terms[l.Nonce]
+	t := ck.Messages.terms[l.Nonce]
 	if t == nil || t.offset != l.Offset || t.embedded {
-		n.failPart(p, model.Violate("RTY-17",
+		ck.failPart(p, model.Violate("RTY-17",
 			"offset %d has resumed a lease that no remote consumer had", model.Offset(l.Offset)))
 		return
 	}
-	n.Goal("RTY-17 resumed")
-	n.failPart(p, p.model.Resume(l.Offset, model.Lease{Nonce: nonce, Expiry: int64(l.Expiry)}))
+	ck.Goal("RTY-17 resumed")
+	ck.failPart(p, p.model.Resume(l.Offset, model.Lease{Nonce: nonce, Expiry: int64(l.Expiry)}))
 	if p.flipped {
 		return // a former owner has restarted with old metadata; the lease goes on at its successor
 	}
@@ -116,8 +119,8 @@ func (n *Node) leaseResumed(p *partition, v event.LeaseResumed) {
 	t.resumed = true
 	t.began = l.Expiry.Add(-t.length)
 
-	if n.cluster != nil {
-		g := n.cluster.leases[l.Nonce]
-		g.node, g.run, g.p = n, n.run, p
+	if ck.cluster != nil {
+		g := ck.cluster.leases[l.Nonce]
+		g.node, g.run, g.p = ck.Node, ck.run, p
 	}
 }

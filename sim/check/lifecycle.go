@@ -158,7 +158,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case event.TopicOpened:
 		n.topicOpened(v.Topic)
 	case event.TopicAltered:
-		n.altered(v.Topic)
+		n.settings.altered(v.Topic)
 	case event.TopicDeleted:
 		n.forgetFailures(v.Name)
 		n.topicGone(topicKey{v.Name, v.Incarnation})
@@ -166,7 +166,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case event.TopicPurged:
 		n.Goal("purged under load")
 		n.forgetFailures(v.Topic.Name)
-		n.purged(topicKey{v.Topic.Name, v.Old}, v.Topic)
+		n.settings.purged(topicKey{v.Topic.Name, v.Old}, v.Topic)
 		n.topicGone(topicKey{v.Topic.Name, v.Old})
 		n.topic(v.Topic, n.now())
 	case event.DirMarkedStale:
@@ -191,7 +191,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	case event.LeaseTableDropped:
 		n.tableDropped(v)
 	case event.LimitsSet:
-		n.limitsSet(v)
+		n.settings.limitsSet(v)
 	case event.OpenRefused:
 		n.Goal("S-20 drop first") // a lease table was opened after the drop that raced with it
 	case event.ReportedLate:
@@ -251,7 +251,7 @@ func (n *Node) mayBeEmptying(p *partition) bool {
 func (n *Node) incarnationIn(topic string) *topicShadow {
 	id := make([]byte, 16)
 	file := topicsPath + "/" + topic + "/incarnation"
-	if !n.isThere(file) {
+	if !n.expected.isThere(file) {
 		return nil
 	}
 	size := n.peek(file, 0, id)
@@ -264,14 +264,14 @@ func (n *Node) checkEmptied() {
 	if left := n.list(n.MountPoint); len(left) > 0 {
 		n.fail(model.Violate("INV-25", "%s was emptied, but %s remains", n.MountPoint, left[0]))
 	}
-	n.removedDurably("mount point emptied", n.MountPoint+"/incarnation")
+	n.names.removedDurably("mount point emptied", n.MountPoint+"/incarnation")
 }
 
 func (n *Node) topicOpened(t metastore.Topic) {
 	if !n.hasLeft() {
 		n.foundNewest(t)
 	}
-	n.settingsReopened(n.topic(t, -1), t)
+	n.settings.settingsReopened(n.topic(t, -1), t)
 	n.refuseAll(t.Name, false) // as far as this run knows
 }
 

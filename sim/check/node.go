@@ -56,6 +56,7 @@ type Config struct {
 type Node struct {
 	Config
 	member
+	checkers
 	name string
 	tick time.Duration // the committer's tick period, T
 
@@ -69,46 +70,16 @@ type Node struct {
 	booted         env.Instant // when the current run started, and later when it began serving
 	pausedFrom     env.Instant // start of the last process pause, or of a series of close ones
 	pausedUntil    env.Instant // end of the last process pause
+	heldUntil      env.Instant // when the simulator lets the last task go that it has held at a point
+	frozenUntil    env.Instant // end of the last process pause of at least minFreeze
+	lastWall       int64       // the wall clock's offset at the last call of Node.time
+	sawWall        bool
 
-	heldUntil env.Instant // when the simulator lets the last task go that it has held at a point
-
-	frozenUntil env.Instant               // end of the last process pause of at least minFreeze
-	parts       map[engine.Key]*partition // the shadow that each key refers to now
-	order       []*partition              // all shadows, including those of ended incarnations
-	log         walShadow
-	spill       spillShadow
-	reroutes    rerouteShadow
-	outages     outages // of the current run
-	tail        walTail
-	removals    map[string]removal       // by directory
-	newBounds   map[string]bool          // directories not synced since this run gave them bounds
-	waiters     map[topicKey]*waitShadow // of the current run
-	topics      []topicKey               // the keys of waiters, in the order of their first event
-	waitedAt    int64                    // true time of the last event about a parked request
-	producing   []response               // the produces in progress, with the times at which they began
-	accepted    []event.Accepted         // accepted records that AcceptedAs has not matched yet
-	commits     commitRate
-	streaks     map[topicKey]*streak
-	ticks       tickShadow
-	cycle       lifecycle
-	expected    expected
-	supply      supply
-	inert       map[int64]inert   // leases taken for a closed log, by task
-	taken       map[int64][]taken // leases taken by consumes in progress, by task
-
-	settling   []int64               // the tasks that are in an ack, extend or nack
-	forwarding map[int64]*forwarding // the latest batch of dead letters, by task
-	lastWall   int64                 // the wall clock's offset at the last call of Node.time
-	sawWall    bool
-
-	age      retention
-	cadence  cadence
-	lastRead map[int64]tableState // the lease table state that each task read last
-	// overflows counts the windows that keepsLowest has read back from the disk.
-	overflows int
-	// mayBeClean is set once a graceful stop has begun, so the next start may report a clean one.
-	mayBeClean   bool
-	lastNonce    base.Nonce
+	parts        map[engine.Key]*partition // the shadow that each key refers to now
+	order        []*partition              // all shadows, including those of ended incarnations
+	cycle        lifecycle
+	log          walShadow
+	accepted     []event.Accepted // accepted records that AcceptedAs has not matched yet
 	tamperedKeys map[engine.Key]bool
 
 	checked Counts // see Checks
@@ -135,32 +106,28 @@ const never env.Instant = -1 << 62
 
 // New returns a checker for a machine that has not booted yet.
 func New(c Config) *Node {
-	return &Node{
+	n := &Node{
 		Config:      c,
 		name:        c.Machine.Name(),
 		tick:        min(cmp.Or(c.Tick, 100*time.Millisecond), c.Interval),
 		parts:       map[engine.Key]*partition{},
 		log:         newWALShadow(),
-		removals:    map[string]removal{},
-		newBounds:   map[string]bool{},
-		spill:       newSpillShadow(),
 		cycle:       newLifecycle(),
 		pausedUntil: never,
 		heldUntil:   never,
-		inert:       map[int64]inert{},
-		taken:       map[int64][]taken{},
-		streaks:     map[topicKey]*streak{},
 		Causes:      map[model.Ending]int{},
 		Goals:       map[string]int{},
 		Waivers:     map[Waiver]int{},
 	}
+	n.checkers = newCheckers(n)
+	return n
 }
 
 // Ticks sets the upper bound on T for the engine's next start.
 func (n *Node) Ticks(bound time.Duration) {
 	if tick := min(bound, n.Interval); tick != n.tick {
 		n.tick = tick
-		n.cadence.phases = nil // an interval now has a different number of ticks
+		n.cadence.state.phases = nil // an interval now has a different number of ticks
 	}
 }
 
@@ -173,14 +140,14 @@ func (n *Node) Listen() func(engine.Event) {
 		p.idling = false
 	}
 	run := n.run
-	n.ticks = tickShadow{}
-	n.expected = newExpected()
-	n.outages = newOutages()
+	n.acks.ticks = tickShadow{}
+	n.expected.state = newExpected()
+	n.outages.state = newOutages()
 	n.forgetWaiters()
 	n.log.began()
-	clear(n.newBounds)
-	clear(n.inert)
-	clear(n.taken)
+	clear(n.durable.newBounds)
+	clear(n.quiet.inert)
+	clear(n.waiters.taken)
 	for _, p := range n.order {
 		p.logClosed = false
 		p.openLogs = 0
@@ -208,7 +175,7 @@ func (n *Node) Listen() func(engine.Event) {
 func (n *Node) ListenCoarse() func(engine.Event) {
 	n.run++
 	run := n.run
-	n.tail.latched = false
+	n.durable.tail.latched = false
 	return func(v engine.Event) {
 		if n.World.Logging() {
 			n.World.Logf("%T %+v", v, v)
@@ -217,7 +184,7 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 			n.latchedIn, n.namesLatchedIn = max(n.latchedIn, run), max(n.namesLatchedIn, run)
 		}
 		if run == n.run {
-			n.seeCoarse(v)
+			n.durable.seeCoarse(v)
 		}
 	}
 }
@@ -225,7 +192,7 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 // forgetWaiters resets what ends with a process: the queues of parked requests, the leases that no
 // request has received yet, and the order of commits.
 func (n *Node) forgetWaiters() {
-	n.waiters, n.topics = map[topicKey]*waitShadow{}, nil
+	n.waiters.queues, n.waiters.topics = map[topicKey]*waitShadow{}, nil
 	for _, p := range n.order {
 		p.dispatched = 0
 		clear(p.undelivered)
@@ -277,15 +244,15 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	for _, p := range n.order {
 		p.journal.inherited = !power && (p.journal.inherited || inService)
 		p.garbled = p.garbled || report.Garbage > 0
-		n.safeAtCrash(p, power)
+		n.acks.safeAtCrash(p, power)
 		p.model.Crash(power)
 		p.waiveForwards(Down)
 	}
 	n.endGone()
 	n.cluster.crashed(n)
-	n.endRetention(n.run-1, false)
+	n.retention.endRetention(n.run-1, false)
 	// A crash before the next call to Listen must not be checked against this run's ticks.
-	n.ticks = tickShadow{}
+	n.acks.ticks = tickShadow{}
 	justStored := n.now()-n.log.storedAt < int64(250*time.Millisecond)
 	if power && justStored && n.log.stored > n.log.synced {
 		n.Goal("S-41") // power loss within 250 ms of a checkpoint store
@@ -298,7 +265,7 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 
 // Stopped records a completed graceful stop.
 func (n *Node) Stopped() {
-	n.durableAtStop()
+	n.durable.durableAtStop()
 	n.run++
 	n.serving = false
 	for _, p := range n.order {
@@ -307,13 +274,13 @@ func (n *Node) Stopped() {
 		p.model.Stop()
 	}
 	n.endGone()
-	n.endRetention(n.run-1, true)
+	n.retention.endRetention(n.run-1, true)
 	// A crash before the next call to Listen must not be checked against this run's ticks.
-	n.ticks = tickShadow{}
+	n.acks.ticks = tickShadow{}
 }
 
 // Closing records that a graceful stop has begun.
-func (n *Node) Closing() { n.closing, n.mayBeClean = true, true }
+func (n *Node) Closing() { n.closing, n.promises.mayBeClean = true, true }
 
 // Paused records a process pause: the machine runs none of its tasks until the given true time.
 func (n *Node) Paused(until env.Instant) {
@@ -346,17 +313,17 @@ func (n *Node) now() int64 { return int64(n.World.Now()) }
 
 // see passes an engine event to every check.
 func (n *Node) see(v engine.Event) {
-	n.seePromises(v)
-	n.seeSupply(v)
-	n.seeTracked(v)
-	n.seeDurable(v)
-	n.closedLog(v)
-	n.seeRetention(v)
-	n.moved(v)
-	n.seeExpected(v)
-	n.seeSpill(v)
-	n.seeRerouted(v)
-	n.seeCalls(v)
+	n.promises.see(v)
+	n.supply.see(v)
+	n.tracked.see(v)
+	n.durable.see(v)
+	n.quiet.closedLog(v)
+	n.retention.see(v)
+	n.quiet.moved(v)
+	n.expected.see(v)
+	n.spill.see(v)
+	n.reroutes.see(v)
+	n.outages.see(v)
 	switch v := v.(type) {
 	case event.Opened:
 		n.serving = true
@@ -376,22 +343,22 @@ func (n *Node) see(v engine.Event) {
 		n.log.dispatched(v.Seq)
 		if n.cluster == nil {
 			p := n.committedTo(v.Key, v.Incarnation)
-			n.recommitted(p, v)
+			n.copies.recommitted(p, v)
 			n.inOrder(p, v)
 		}
 	case dispatch.Recognised:
 		n.log.dispatched(v.Seq)
 		if n.cluster == nil {
-			n.recognised(n.committedTo(v.Key, v.Incarnation), v)
+			n.copies.recognised(n.committedTo(v.Key, v.Incarnation), v)
 		}
 	case event.Token:
-		n.seeToken(v)
+		n.tokens.seeToken(v)
 	case event.PartitionArrived:
 		n.arrived(v)
 	case event.Log:
 		n.seeLog(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Event)
 	case event.Consumer:
-		n.seeConsumer(v.Event)
+		n.acks.see(v.Event)
 	case dispatch.RecordHeld:
 		if n.cluster == nil { // a cluster member may wait for the leader's word on any record
 			n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", model.Record(v.Seq), v.Err))
@@ -413,7 +380,7 @@ func (n *Node) see(v engine.Event) {
 	case dispatch.DestinationBehind:
 		n.Goal("records of one destination were passed over")
 	case event.WaiterJoined, event.WaiterLeft, event.WaiterServed, event.PumpPass, event.PumpPutBack:
-		n.seeWaiter(v)
+		n.waiters.see(v)
 	default:
 		if !n.seeTopic(v) {
 			n.seeTable(v)

@@ -26,6 +26,12 @@ import (
 // that out itself, in true time, from the calls that the dispatcher makes: commits, probes (which
 // carry no records) and lookups (which ask whether a partition has a record).
 
+// outageChecker checks that a partition is avoided only while it is unavailable.
+type outageChecker struct {
+	*Node
+	state outages // of the current run
+}
+
 // outages is the checker's view of the partitions that one run's dispatcher sends to.
 type outages struct {
 	health map[incKey]*health
@@ -72,113 +78,113 @@ func newOutages() outages {
 	}
 }
 
-func (n *Node) seeCalls(v any) {
+func (ck *outageChecker) see(v any) {
 	switch v := v.(type) {
 	case dispatch.Routed:
-		n.routed(v)
+		ck.routed(v)
 	case dispatch.CallBegan:
-		n.callBegan(v)
+		ck.callBegan(v)
 	case dispatch.CallEnded:
-		n.callEnded(v)
+		ck.callEnded(v)
 	}
 }
 
 // unavailable returns why the dispatcher may avoid a partition now, or "".
-func (n *Node) unavailable(at incKey) Cause {
-	if n.seesDeadOwner(at) {
+func (ck *outageChecker) unavailable(at incKey) Cause {
+	if ck.seesDeadOwner(at) {
 		return ownerDead
 	}
-	h := n.outages.health[at]
-	failingLong := h != nil && h.failing && lasted(n.World.Now().Sub(h.since), rerouteAfter)
-	if failingLong || n.hasOverdueCall(at) {
+	h := ck.state.health[at]
+	failingLong := h != nil && h.failing && lasted(ck.World.Now().Sub(h.since), rerouteAfter)
+	if failingLong || ck.hasOverdueCall(at) {
 		return failing
 	}
 	return ""
 }
 
-func (n *Node) hasOverdueCall(at incKey) bool {
-	return slices.ContainsFunc(n.outages.open, func(c *call) bool {
-		return homeAt(c.At) == at && lasted(n.World.Now().Sub(c.began), rerouteAfter)
+func (ck *outageChecker) hasOverdueCall(at incKey) bool {
+	return slices.ContainsFunc(ck.state.open, func(c *call) bool {
+		return homeAt(c.At) == at && lasted(ck.World.Now().Sub(c.began), rerouteAfter)
 	})
 }
 
 // seesDeadOwner reports whether the node's replica shows the partition's owner as dead.
-func (n *Node) seesDeadOwner(at incKey) bool {
-	if n.cluster == nil {
+func (ck *outageChecker) seesDeadOwner(at incKey) bool {
+	if ck.cluster == nil {
 		return false
 	}
-	state := n.replica.State()
+	state := ck.replica.State()
 	all := state.Placement(at.Topic)
 	if t, _ := state.Topic(at.Topic); t.ID != at.incarnation || int(at.Partition) >= all.Len() {
 		return false
 	}
 	owner, _ := state.Member(all.Of(at.Partition).Owner)
-	return !owner.Alive() && owner.ID != n.name
+	return !owner.Alive() && owner.ID != ck.name
 }
 
 // routed checks where a batch is sent, and notes the copies that its records already have.
-func (n *Node) routed(v dispatch.Routed) {
+func (ck *outageChecker) routed(v dispatch.Routed) {
 	home, to := homeAt(v.Home), homeAt(v.To)
 	s := &send{}
-	n.outages.sends[n.World.Current().ID()] = s
+	ck.state.sends[ck.World.Current().ID()] = s
 	switch {
 	case len(v.Origins) == 0:
 	case to == home:
-	case !n.Waive(Reroute, n.unavailable(home)):
-		n.fail(model.Violate("WAL-21",
+	case !ck.Waive(Reroute, ck.unavailable(home)):
+		ck.fail(model.Violate("WAL-21",
 			"records for %v went to a sibling, but its owner is not marked dead and commits have not been failing for %v",
 			v.Home, rerouteAfter))
-	case n.seesDeadOwner(to):
-		n.fail(model.Violate("WAL-22",
+	case ck.seesDeadOwner(to):
+		ck.fail(model.Violate("WAL-22",
 			"records for %v went to %v, whose owner is marked dead", v.Home, v.To))
 	}
-	if n.cluster == nil {
+	if ck.cluster == nil {
 		return
 	}
 	for _, origin := range v.Origins {
-		for _, k := range n.cluster.origins[origin] {
+		for _, k := range ck.cluster.origins[origin] {
 			if k.Incarnation == to.incarnation && k.home() != to {
-				s.copies = append(s.copies, existingCopy{k, n.unavailable(k.home())})
+				s.copies = append(s.copies, existingCopy{k, ck.unavailable(k.home())})
 			}
 		}
 	}
 }
 
 // noteUnavailable updates the causes of the current task's existing copies.
-func (n *Node) noteUnavailable() *send {
-	s := n.outages.sends[n.World.Current().ID()]
+func (ck *outageChecker) noteUnavailable() *send {
+	s := ck.state.sends[ck.World.Current().ID()]
 	for i := 0; s != nil && i < len(s.copies); i++ {
 		if k := &s.copies[i]; k.cause == "" {
-			k.cause = n.unavailable(k.home())
+			k.cause = ck.unavailable(k.home())
 		}
 	}
 	return s
 }
 
 // callBegan checks that no record is sent elsewhere while a partition that has it is available.
-func (n *Node) callBegan(v dispatch.CallBegan) {
-	c := &call{CallBegan: v, task: n.World.Current().ID(), began: n.World.Now()}
-	n.outages.open = append(n.outages.open, c)
-	n.commitBegan(c)
-	if n.cluster == nil {
-		n.checkAsked(c)
+func (ck *outageChecker) callBegan(v dispatch.CallBegan) {
+	c := &call{CallBegan: v, task: ck.World.Current().ID(), began: ck.World.Now()}
+	ck.state.open = append(ck.state.open, c)
+	ck.schedule.commitBegan(c)
+	if ck.cluster == nil {
+		ck.reroutes.checkAsked(c)
 		return
 	}
-	c.path = n.cluster.Path(n, v.At.Topic, v.At.Partition)
-	s := n.noteUnavailable()
+	c.path = ck.cluster.Path(ck.Node, v.At.Topic, v.At.Partition)
+	s := ck.noteUnavailable()
 	if v.Find || s == nil {
 		return
 	}
-	gone := n.isGone(topicKey{v.At.Topic, v.At.Incarnation})
+	gone := ck.isGone(topicKey{v.At.Topic, v.At.Incarnation})
 	for _, k := range s.copies {
-		if k.cause == "" && !gone && n.cluster.Exists(k.Copy) && slices.Contains(v.Origins, k.Origin) {
-			n.fail(model.Violate("INV-15",
+		if k.cause == "" && !gone && ck.cluster.Exists(k.Copy) && slices.Contains(v.Origins, k.Origin) {
+			ck.fail(model.Violate("INV-15",
 				"record %d is sent to %v although it is stored as %v, which is available",
 				model.Record(k.Origin.Seq), v.At, k.Copy))
 		}
 	}
 	for _, origin := range v.Origins {
-		n.cluster.attempts[attempt{origin, homeAt(v.At)}] = s.causeFor(origin)
+		ck.cluster.attempts[attempt{origin, homeAt(v.At)}] = s.causeFor(origin)
 	}
 }
 
@@ -197,21 +203,21 @@ func (s *send) causeFor(origin record.Origin) Cause {
 }
 
 // callEnded updates a partition's health, and checks that a fault explains a failed call.
-func (n *Node) callEnded(v dispatch.CallEnded) {
-	o := &n.outages
-	task := n.World.Current().ID()
+func (ck *outageChecker) callEnded(v dispatch.CallEnded) {
+	o := &ck.state
+	task := ck.World.Current().ID()
 	i := slices.IndexFunc(o.open, func(c *call) bool { return c.task == task })
 	c := o.open[i]
 	o.open = slices.Delete(o.open, i, i+1)
-	n.commitFailed(c, v.Err)
+	ck.schedule.commitFailed(c, v.Err)
 	if errors.Is(v.Err, dispatch.ErrNotStored) || errors.Is(v.Err, dispatch.ErrLater) {
-		n.storedNothing(c)
+		ck.reroutes.storedNothing(c)
 	}
 
 	at := homeAt(c.At)
 	h := o.health[at]
 	probe := len(c.Origins) == 0
-	slow := lasted(n.World.Now().Sub(c.began), rerouteAfter)
+	slow := lasted(ck.World.Now().Sub(c.began), rerouteAfter)
 	failed := v.Err != nil
 	if errors.Is(v.Err, dispatch.ErrLater) {
 		failed = probe && h != nil // "try later" can prolong an outage, but cannot begin one
@@ -226,20 +232,20 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 		}
 		h.since = min(h.since, c.began)
 		h.failing = true
-		o.everUnavailable[at] = o.everUnavailable[at] || n.unavailable(at) != ""
-	case v.Err == nil && probe && h != nil && !n.hasOverdueCall(at):
+		o.everUnavailable[at] = o.everUnavailable[at] || ck.unavailable(at) != ""
+	case v.Err == nil && probe && h != nil && !ck.hasOverdueCall(at):
 		h.failing = false
 	}
-	if n.cluster == nil {
+	if ck.cluster == nil {
 		return
 	}
-	n.noteUnavailable()
-	if v.Err == nil || n.isGone(topicKey{at.Topic, at.incarnation}) {
+	ck.noteUnavailable()
+	if v.Err == nil || ck.isGone(topicKey{at.Topic, at.incarnation}) {
 		return
 	}
-	cause := cmp.Or(n.cluster.CauseOrLag(c.began, c.path...), n.cluster.unconfirmed(c, v.Err))
-	if !n.Waive(FailedCommit, cause) {
-		n.fail(model.Violate("INV-31",
+	cause := cmp.Or(ck.cluster.CauseOrLag(c.began, c.path...), ck.cluster.unconfirmed(c, v.Err))
+	if !ck.Waive(FailedCommit, cause) {
+		ck.fail(model.Violate("INV-31",
 			"a commit to %v failed without a fault on this node, its owner or their link: %v",
 			c.At, v.Err))
 	}

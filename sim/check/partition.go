@@ -97,7 +97,7 @@ func newPart(key engine.Key, t metastore.Topic) *partition {
 // inOrder checks that, within a run, no record overtakes an earlier one of the same partition
 // (ORD-02).
 func (n *Node) inOrder(p *partition, v dispatch.Dispatched) {
-	if n.wasRerouted(v.Seq) || n.spill.hashed[v.Seq] {
+	if n.reroutes.wasRerouted(v.Seq) || n.spill.state.hashed[v.Seq] {
 		n.Waive(Overtaking, reroutedRecord.If(v.Seq <= p.dispatched))
 		return
 	}
@@ -110,7 +110,7 @@ func (n *Node) inOrder(p *partition, v dispatch.Dispatched) {
 
 // seeLog tracks the high watermark (INV-04).
 func (n *Node) seeLog(p *partition, v segment.Event) {
-	n.seeStored(p, v)
+	n.copies.seeStored(p, v)
 	switch v := v.(type) {
 	case segment.Recovered:
 		p.endUnreadIDs(v.Next)
@@ -149,7 +149,7 @@ func (n *Node) seeTable(v engine.Event) {
 	switch v := v.(type) {
 	case event.LeaseTableOpened:
 		if p := n.seeded(v); p != nil {
-			n.failPart(p, n.openTable(p, v))
+			n.failPart(p, n.acks.openTable(p, v))
 		}
 	case event.ConsumerSnapshot:
 		p := n.parts[v.Key]
@@ -159,7 +159,7 @@ func (n *Node) seeTable(v engine.Event) {
 	case event.Acked:
 		n.acked(n.parts[v.Key], v)
 	case event.Delivered:
-		n.delivered(n.parts[v.Key], v)
+		n.waiters.delivered(n.parts[v.Key], v)
 	case event.Withheld:
 		n.withheld(n.parts[v.Key], v)
 	case event.LeaseExtended:
@@ -213,7 +213,7 @@ func (n *Node) acked(p *partition, v event.Acked) {
 func (n *Node) extended(p *partition, v event.LeaseExtended) {
 	p.superseded(v)
 	if p.model.Tracked() {
-		n.failPart(p, n.extendedTracked(p, v))
+		n.failPart(p, n.tracked.extendedTracked(p, v))
 		return
 	}
 	l := v.Lease
@@ -270,9 +270,9 @@ func (n *Node) leased(p *partition, v event.Leased) {
 	n.reordered(p, why, v.Lease.Offset)
 	p.undelivered[v.Lease.Offset] = int64(v.Lease.Nonce)
 	if v.Handout == event.HandoutScan {
-		n.takes(p, v.Lease.Offset, int64(v.Lease.Nonce))
+		n.waiters.takes(p, v.Lease.Offset, int64(v.Lease.Nonce))
 	} else {
-		n.waitersOf(v.Key.Topic, v.Incarnation).pumped = v.Key.Partition
+		n.waiters.waitersOf(v.Key.Topic, v.Incarnation).pumped = v.Key.Partition
 		if p.freedByAck { // S-04: an ack took the partition from capped to uncapped
 			n.Goal("S-04")
 		}
@@ -325,7 +325,7 @@ func (n *Node) leaseEnded(p *partition, v event.LeaseEnded) {
 		n.Goal("a batch was cut")
 	}
 	if how == model.Nacked && p.model.Tracked() {
-		n.nacked(p, v)
+		n.tracked.nacked(p, v)
 	}
 	n.failPart(p, p.model.End(v.Offset, int64(v.Nonce), int64(v.At), how))
 }

@@ -21,9 +21,15 @@ import (
 //   - A consume that still holds a log which has been closed must change nothing (INV-26). See
 //     closedLog.
 
+// quietChecker checks that failed commits are retried, and a closed log changes nothing.
+type quietChecker struct {
+	*Node
+	inert map[int64]inert // leases taken for a closed log, by task
+}
+
 // moved records the time of the last event that changed a partition or may temporarily withhold its
 // records. It has nothing to do with moves between nodes.
-func (n *Node) moved(v engine.Event) {
+func (ck *quietChecker) moved(v engine.Event) {
 	var key engine.Key
 	switch v := v.(type) {
 	case event.Leased:
@@ -49,8 +55,8 @@ func (n *Node) moved(v engine.Event) {
 	default:
 		return
 	}
-	if p := n.parts[key]; p != nil {
-		p.movedAt = n.now()
+	if p := ck.parts[key]; p != nil {
+		p.movedAt = ck.now()
 	}
 }
 
@@ -75,7 +81,7 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 			continue
 		}
 		if p.model.Tracked() {
-			if err := n.emptyTracked(p, int64(asked)); err != nil {
+			if err := n.tracked.emptyTracked(p, int64(asked)); err != nil {
 				return err
 			}
 			continue
@@ -116,37 +122,37 @@ func (n *Node) Waited(asked env.Instant, wait time.Duration, fault Cause) error 
 
 // retries tracks failed commits. Each must be retried, quickly at first and within a second after
 // repeated failures (WAL-27).
-func (n *Node) retries(v engine.Event) {
+func (ck *quietChecker) retries(v engine.Event) {
 	switch v := v.(type) {
 	case event.Opened:
-		clear(n.cycle.failed)
+		clear(ck.cycle.failed)
 	case dispatch.DispatchFailed:
 		if v.Gone {
 			break
 		}
-		n.cycle.failed[v.Key] = failure{n.now(), n.cycle.failed[v.Key].times + 1}
+		ck.cycle.failed[v.Key] = failure{ck.now(), ck.cycle.failed[v.Key].times + 1}
 		// A topic is removed a moment before its pending commits notice.
-		if p := n.parts[v.Key]; p != nil && p.gone {
-			n.cancelRetry(v.Key)
+		if p := ck.parts[v.Key]; p != nil && p.gone {
+			ck.cancelRetry(v.Key)
 		}
 	case dispatch.CallBegan: // the retry has begun, even if a full disk then makes it wait
 		if !v.Find {
-			n.commits.began(n.World.Now())
-			n.cancelRetry(engine.Key{Topic: v.At.Topic, Partition: v.At.Partition})
+			ck.roundRobin.commits.began(ck.World.Now())
+			ck.cancelRetry(engine.Key{Topic: v.At.Topic, Partition: v.At.Partition})
 		}
 	case dispatch.DestinationHung:
-		n.cancelRetry(v.Key) // the commit was retried and is still in progress
+		ck.cancelRetry(v.Key) // the commit was retried and is still in progress
 	case dispatch.Stored:
-		delete(n.cycle.failed, v.Key)
+		delete(ck.cycle.failed, v.Key)
 	case dispatch.Spilled:
-		delete(n.cycle.failed, v.Key)
+		delete(ck.cycle.failed, v.Key)
 	}
 }
 
 // cancelRetry stops expecting a retry for key.
-func (n *Node) cancelRetry(key engine.Key) {
-	if f, failed := n.cycle.failed[key]; failed {
-		n.cycle.failed[key] = failure{never64, f.times}
+func (ck *quietChecker) cancelRetry(key engine.Key) {
+	if f, failed := ck.cycle.failed[key]; failed {
+		ck.cycle.failed[key] = failure{never64, f.times}
 	}
 }
 
@@ -192,12 +198,12 @@ type inert struct{ offset, nonce int64 }
 
 // closedLog tracks leases taken for a read from a closed log (INV-26). Such a read can only fail:
 // the lease must be released, and the task must change nothing.
-func (n *Node) closedLog(v engine.Event) {
-	n.retries(v)
-	task := n.World.Current().ID()
+func (ck *quietChecker) closedLog(v engine.Event) {
+	ck.retries(v)
+	task := ck.World.Current().ID()
 	switch v := v.(type) {
 	case event.Log:
-		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
+		p := ck.cycle.all[incKey{v.Key, v.Incarnation}]
 		if p == nil {
 			return
 		}
@@ -207,38 +213,38 @@ func (n *Node) closedLog(v engine.Event) {
 			p.logClosed = p.openLogs == 0
 		case segment.Recovered:
 			if p.openLogs > 0 {
-				n.failPart(p, model.Violate("LOG-25",
+				ck.failPart(p, model.Violate("LOG-25",
 					"the log is opened again while its predecessor may still change the files"))
 			}
 			p.openLogs++
 			p.logClosed = false
 		}
 	case event.Leased:
-		delete(n.inert, task)
-		if p := n.cycle.all[incKey{v.Key, v.Incarnation}]; p != nil && p.logClosed {
-			n.inert[task] = inert{v.Lease.Offset, int64(v.Lease.Nonce)}
+		delete(ck.inert, task)
+		if p := ck.cycle.all[incKey{v.Key, v.Incarnation}]; p != nil && p.logClosed {
+			ck.inert[task] = inert{v.Lease.Offset, int64(v.Lease.Nonce)}
 		}
 	case event.LeaseEnded:
-		if r, ok := n.inert[task]; ok && r.nonce == int64(v.Nonce) {
-			delete(n.inert, task)
-			n.Goal("a reservation on a closed log was released")
+		if r, ok := ck.inert[task]; ok && r.nonce == int64(v.Nonce) {
+			delete(ck.inert, task)
+			ck.Goal("a reservation on a closed log was released")
 		}
 	case event.FrontierJumped:
-		n.changedByClosed(task, v.Key, "moved the frontier")
+		ck.changedByClosed(task, v.Key, "moved the frontier")
 	case event.JumpLost:
-		n.changedByClosed(task, v.Key, "tried to move the frontier")
+		ck.changedByClosed(task, v.Key, "tried to move the frontier")
 	case event.CorruptSkipped:
-		n.changedByClosed(task, v.Key, "skipped an offset as corrupt")
+		ck.changedByClosed(task, v.Key, "skipped an offset as corrupt")
 	case event.Delivered:
-		if r, ok := n.inert[task]; ok && r.nonce == int64(v.Nonce) {
-			n.changedByClosed(task, v.Key, "delivered a record")
+		if r, ok := ck.inert[task]; ok && r.nonce == int64(v.Nonce) {
+			ck.changedByClosed(task, v.Key, "delivered a record")
 		}
 	}
 }
 
-func (n *Node) changedByClosed(task int64, key engine.Key, what string) {
-	if r, ok := n.inert[task]; ok {
-		n.fail(model.Violate("INV-26",
+func (ck *quietChecker) changedByClosed(task int64, key engine.Key, what string) {
+	if r, ok := ck.inert[task]; ok {
+		ck.fail(model.Violate("INV-26",
 			"%s/%d: a consume holding a closed log %s after reserving offset %d",
 			key.Topic, key.Partition, what, model.Offset(r.offset)))
 	}

@@ -17,6 +17,12 @@ import (
 // so the dispatcher must first ask the partition whether it has them. A message may end up in both
 // partitions only if that question failed too (WAL-20).
 
+// rerouteChecker checks that a rerouted message is stored no more often than it may be.
+type rerouteChecker struct {
+	*Node
+	state rerouteShadow
+}
+
 // rerouteShadow tracks the records that a node has rerouted.
 type rerouteShadow struct {
 	homes map[uint64]engine.Key // by record, across all runs
@@ -30,54 +36,54 @@ type reroute struct {
 	from, to int32
 }
 
-// seeRerouted handles the events that matter for reroutes.
-func (n *Node) seeRerouted(v engine.Event) {
+// see handles the events that matter for reroutes.
+func (ck *rerouteChecker) see(v engine.Event) {
 	switch v := v.(type) {
 	case dispatch.Rerouted:
-		n.rerouted(v)
+		ck.rerouted(v)
 	case dispatch.Dispatched:
-		n.arrivedRerouted(v.Seq)
+		ck.arrivedRerouted(v.Seq)
 	case dispatch.Recognised:
-		n.arrivedRerouted(v.Seq)
+		ck.arrivedRerouted(v.Seq)
 	}
 }
 
-func (n *Node) rerouted(v dispatch.Rerouted) {
+func (ck *rerouteChecker) rerouted(v dispatch.Rerouted) {
 	if v.To.Topic != v.From.Topic || v.To.Incarnation != v.From.Incarnation {
-		n.fail(model.Violate("INV-01", "messages for %v were rerouted to %v", v.From, v.To))
+		ck.fail(model.Violate("INV-01", "messages for %v were rerouted to %v", v.From, v.To))
 	}
-	if n.reroutes.homes == nil {
-		n.reroutes.homes = map[uint64]engine.Key{}
+	if ck.state.homes == nil {
+		ck.state.homes = map[uint64]engine.Key{}
 	}
 	for _, seq := range v.Seqs {
-		n.reroutes.homes[seq] = engine.Key{Topic: v.From.Topic, Partition: v.From.Partition}
+		ck.state.homes[seq] = engine.Key{Topic: v.From.Topic, Partition: v.From.Partition}
 	}
 	way := reroute{v.From.Topic, v.From.Partition, v.To.Partition}
-	if m := n.Messages; m != nil && !slices.Contains(m.reroutes, way) {
+	if m := ck.Messages; m != nil && !slices.Contains(m.reroutes, way) {
 		m.reroutes = append(m.reroutes, way)
 	}
 }
 
 // arrivedRerouted notes that a rerouted record's failed commit needs no retry.
-func (n *Node) arrivedRerouted(seq uint64) {
-	if home, rerouted := n.reroutes.homes[seq]; rerouted {
-		n.cancelRetry(home)
+func (ck *rerouteChecker) arrivedRerouted(seq uint64) {
+	if home, rerouted := ck.state.homes[seq]; rerouted {
+		ck.quiet.cancelRetry(home)
 	}
 }
 
-func (n *Node) wasRerouted(seq uint64) bool {
-	_, rerouted := n.reroutes.homes[seq]
+func (ck *rerouteChecker) wasRerouted(seq uint64) bool {
+	_, rerouted := ck.state.homes[seq]
 	return rerouted
 }
 
 // checkAsked checks that a single node sends a record to another partition only after asking the
 // one that may have it. Checking only for a second copy would miss most omissions: a failed
 // commit rarely stores anything, and when it does, the outage permits the copy.
-func (n *Node) checkAsked(c *call) {
-	if n.reroutes.unasked == nil {
-		n.reroutes.unasked = map[record.Origin]incKey{}
+func (ck *rerouteChecker) checkAsked(c *call) {
+	if ck.state.unasked == nil {
+		ck.state.unasked = map[record.Origin]incKey{}
 	}
-	at, unasked := homeAt(c.At), n.reroutes.unasked
+	at, unasked := homeAt(c.At), ck.state.unasked
 	for _, origin := range c.Origins {
 		earlier, inDoubt := unasked[origin]
 		switch {
@@ -85,7 +91,7 @@ func (n *Node) checkAsked(c *call) {
 			delete(unasked, origin)
 		case inDoubt && earlier == at, c.Find:
 		case inDoubt && earlier.incarnation == at.incarnation:
-			n.fail(model.Violate("INV-15", "record %d is sent to %v without asking %v, which may have it",
+			ck.fail(model.Violate("INV-15", "record %d is sent to %v without asking %v, which may have it",
 				model.Record(origin.Seq), c.At, earlier.Key))
 		default:
 			unasked[origin] = at
@@ -96,18 +102,18 @@ func (n *Node) checkAsked(c *call) {
 
 // storedNothing notes that a commit was refused, so its partition need not be asked for the records
 // that it was sent for the first time.
-func (n *Node) storedNothing(c *call) {
+func (ck *rerouteChecker) storedNothing(c *call) {
 	for _, origin := range c.firstSent {
-		delete(n.reroutes.unasked, origin)
+		delete(ck.state.unasked, origin)
 	}
 }
 
 // duplicateCause returns why a record stored at the given location may also be stored in p, or "".
-func (n *Node) duplicateCause(seq uint64, at location, p *partition) Cause {
+func (ck *rerouteChecker) duplicateCause(seq uint64, at location, p *partition) Cause {
 	switch {
 	case at.mayBeGone():
 		return firstCopyGone
-	case at.p != p && n.wasRerouted(seq) && n.outages.everUnavailable[incKey{at.p.key, at.p.topic.ID}]:
+	case at.p != p && ck.wasRerouted(seq) && ck.outages.state.everUnavailable[incKey{at.p.key, at.p.topic.ID}]:
 		return lostResponseAndFailing
 	}
 	return ""

@@ -20,6 +20,12 @@ import (
 // notes in true time when each record was written, and tolerates only the errors of a clock that
 // the engine could not have known about.
 
+// retentionChecker checks that records are removed neither early nor late.
+type retentionChecker struct {
+	*Node
+	age retention
+}
+
 // recordAges tracks the ages of a partition's records, for topics with retention (INV-29).
 type recordAges struct {
 	low       int64 // the log's last reported start offset
@@ -103,56 +109,56 @@ func (n *Node) wallOffset() int64 { return int64(n.Machine.Wall()) - n.now() }
 
 // WallJumped records a jump of the wall clock.
 func (n *Node) WallJumped(by time.Duration) {
-	n.age.forward += int64(max(by, 0))
-	n.age.backward += int64(max(-by, 0))
+	n.retention.age.forward += int64(max(by, 0))
+	n.retention.age.backward += int64(max(-by, 0))
 }
 
 // keeps returns the partition if its topic has retention, and nil otherwise.
-func (n *Node) keeps(key engine.Key) *partition {
-	if p := n.parts[key]; p != nil && p.topic.RetentionMs > 0 {
+func (ck *retentionChecker) keeps(key engine.Key) *partition {
+	if p := ck.parts[key]; p != nil && p.topic.RetentionMs > 0 {
 		return p
 	}
 	return nil
 }
 
-// seeRetention handles the events that matter for retention.
-func (n *Node) seeRetention(v engine.Event) {
+// see handles the events that matter for retention.
+func (ck *retentionChecker) see(v engine.Event) {
 	switch v := v.(type) {
 	case event.Opened:
-		n.age.wall = n.wallOffset()
-		n.age.down += n.now() - n.age.downFrom
+		ck.age.wall = ck.wallOffset()
+		ck.age.down += ck.now() - ck.age.downFrom
 	case event.Log:
-		p := n.parts[v.Key]
+		p := ck.parts[v.Key]
 		shrinks := p != nil && (p.topic.RetentionMs > 0 || p.topic.DeleteAcked)
 		if shrinks && v.Incarnation == p.topic.ID {
-			n.failPart(p, n.aged(p, v.Event))
+			ck.failPart(p, ck.aged(p, v.Event))
 		}
 	case event.RetentionRemoved:
-		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
-		n.Removed.Segments += int64(v.Segments)
-		n.Removed.Records += v.Records
+		p := ck.cycle.all[incKey{v.Key, v.Incarnation}]
+		ck.Removed.Segments += int64(v.Segments)
+		ck.Removed.Records += v.Records
 		if !v.Incomplete {
 			p.ages.durable = max(p.ages.durable, v.Oldest)
-			n.checkRemovedBelow(p, v.Oldest)
+			ck.names.checkRemovedBelow(p, v.Oldest)
 		}
 	case event.Reclaimed:
-		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
+		p := ck.cycle.all[incKey{v.Key, v.Incarnation}]
 		p.ages.durable = max(p.ages.durable, v.Oldest)
-		n.checkRemovedBelow(p, v.Oldest)
+		ck.names.checkRemovedBelow(p, v.Oldest)
 	case event.LeaseTableOpened:
-		if p := n.keeps(v.Key); p != nil {
-			n.failPart(p, p.jumpsSurvive(v.State.Committed))
+		if p := ck.keeps(v.Key); p != nil {
+			ck.failPart(p, p.jumpsSurvive(v.State.Committed))
 		}
 	case event.FrontierJumped:
-		n.jumped(n.parts[v.Key], v)
+		ck.jumped(ck.parts[v.Key], v)
 	case event.JumpLost:
-		n.Goal("S-25") // two consumes raced at the same retention gap
+		ck.Goal("S-25") // two consumes raced at the same retention gap
 	}
 }
 
 // aged handles the events of a log. It records when records were written, and checks that none is
 // removed early.
-func (n *Node) aged(p *partition, v segment.Event) error {
+func (ck *retentionChecker) aged(p *partition, v segment.Event) error {
 	k := &p.ages
 	switch v := v.(type) {
 	case segment.Rolled:
@@ -162,10 +168,10 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 		// timestamp is trusted only if it lies within the write, allowing for rounding and drift.
 		// It may lie in the future, if it was raised to keep timestamps in order. And one from
 		// before the write must not permit an earlier removal.
-		took := int64(n.Machine.Wall()) - v.StampMs*int64(time.Millisecond)
+		took := int64(ck.Machine.Wall()) - v.StampMs*int64(time.Millisecond)
 		longest := v.Took + v.Took/1_000_000*driftPPM + time.Millisecond
-		since := n.now() - min(max(took, 0), int64(longest))
-		k.write(v.Next, written{since, n.now(), n.wallOffset(), n.run})
+		since := ck.now() - min(max(took, 0), int64(longest))
+		k.write(v.Next, written{since, ck.now(), ck.wallOffset(), ck.run})
 	case segment.Recovered:
 		if v.Oldest < k.durable || v.Oldest > max(k.highest, k.reclaimed) {
 			return model.Violate("INV-29",
@@ -173,7 +179,7 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 				model.Offset(v.Oldest), k.durable, k.highest)
 		}
 		k.low = v.Oldest
-		s := written{latest: n.now(), wall: n.wallOffset(), run: n.run}
+		s := written{latest: ck.now(), wall: ck.wallOffset(), run: ck.run}
 		// An unreported record was written between the last reported one and now.
 		if before := len(k.records); before > 0 {
 			last := k.records[before-1]
@@ -182,15 +188,15 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 		}
 		k.write(v.Next, s)
 	case segment.Compacting:
-		return n.compacting(p, v)
+		return ck.compacting(p, v)
 	case segment.Removed:
 		k.low = v.Oldest
 		if v.Early {
-			return n.reclaimed(p, v)
+			return ck.reclaimed(p, v)
 		}
 		k.highest = max(k.highest, v.Oldest)
 		first := v.Oldest - v.Records
-		return cmp.Or(n.checkOldEnough(p, first, v.Oldest-1), n.checkSettled(p, first, v.Oldest))
+		return cmp.Or(ck.checkOldEnough(p, first, v.Oldest-1), ck.checkSettled(p, first, v.Oldest))
 	}
 	return nil
 }
@@ -206,8 +212,8 @@ func (k *recordAges) write(next int64, s written) {
 // There are two exceptions. The engine cannot know that the wall clock was set forward before its
 // process started. And it cannot read the age of a corrupt record, which is lost in any case
 // (LOG-11).
-func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
-	n.checked[retentionCheck]++
+func (ck *retentionChecker) checkOldEnough(p *partition, first, newest int64) error {
+	ck.checked[retentionCheck]++
 	if newest >= int64(len(p.ages.records)) {
 		return model.Violate("INV-29", "offset %d was removed but never written", model.Offset(newest))
 	}
@@ -217,17 +223,17 @@ func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 	s := p.ages.records[newest]
 	// The owner's clock may run fast, and commit times are rounded.
 	leastAge := func(keep int64) int64 { return keep - maxDrift(keep) - int64(2*time.Second) }
-	age, need := n.now()-s.earliest, leastAge(p.retention())
+	age, need := ck.now()-s.earliest, leastAge(p.retention())
 	var cause Cause
-	if p.ages.shorter > 0 && n.now() < p.ages.shorterT {
+	if p.ages.shorter > 0 && ck.now() < p.ages.shorterT {
 		need = min(need, leastAge(p.ages.shorter*int64(time.Millisecond)))
 		cause = retentionRaised
 	}
-	if s.run != n.run {
+	if s.run != ck.run {
 		cause = cmp.Or(cause.If(age >= need), clockSetForward)
-		need -= max(0, n.age.wall-s.wall)
+		need -= max(0, ck.age.wall-s.wall)
 	}
-	if age < leastAge(p.retention()) && !n.Waive(EarlyRemoval, cause.If(age >= need)) {
+	if age < leastAge(p.retention()) && !ck.Waive(EarlyRemoval, cause.If(age >= need)) {
 		return model.Violate("INV-29",
 			"offset %d was removed at age %v, but the retention is %v (RET-03)",
 			model.Offset(newest), time.Duration(age), time.Duration(p.retention()))
@@ -236,15 +242,15 @@ func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 }
 
 // expiryMs returns the age at which the partition's topic expires open messages, or 0.
-func (n *Node) expiryMs(p *partition) int64 {
-	t := n.topicOf(p)
+func (ck *retentionChecker) expiryMs(p *partition) int64 {
+	t := ck.topicOf(p)
 	return t.ExpiryMs()
 }
 
 // checkSettled checks that retention has removed no open message from a topic that keeps its jobs
 // (RTY-03).
-func (n *Node) checkSettled(p *partition, from, below int64) error {
-	if t := n.topicOf(p); t.Expires() || n.now() < p.ages.expiredUntil || p.gone {
+func (ck *retentionChecker) checkSettled(p *partition, from, below int64) error {
+	if t := ck.topicOf(p); t.Expires() || ck.now() < p.ages.expiredUntil || p.gone {
 		return nil
 	}
 	for o := from; o < below; o++ {
@@ -265,13 +271,13 @@ func (p *partition) expireSet(now int64) {
 // keptFrom returns the true time from which Kept counts the age of the oldest record, or false if
 // the record may stay. A topic that keeps its jobs removes a segment only once it is settled, and
 // the records that may share the oldest one's segment are those written within span of it.
-func (n *Node) keptFrom(p *partition, oldest, span int64) (from int64, due bool) {
+func (ck *retentionChecker) keptFrom(p *partition, oldest, span int64) (from int64, due bool) {
 	k := &p.ages
 	from = k.records[oldest].latest
-	if n.expiryMs(p) > 0 {
+	if ck.expiryMs(p) > 0 {
 		return from, true
 	}
-	if c := n.cluster; c != nil && len(c.state.Children(p.key.Topic)) > 0 {
+	if c := ck.cluster; c != nil && len(c.state.Children(p.key.Topic)) > 0 {
 		return 0, false // a child may lack the record
 	}
 	for o, last := k.low, from+span; o < int64(len(k.records)) && k.records[o].earliest <= last; o++ {
@@ -311,9 +317,9 @@ func (n *Node) Kept() {
 		if p.topic.RetentionMs == 0 || p.gone || p.left || oldest >= int64(len(k.records)) {
 			continue
 		}
-		stepped := n.age.forward + n.age.backward
-		slack := int64(grace) + stepped + n.age.down + k.ahead
-		from, due := n.keptFrom(p, oldest, p.retention()+slack)
+		stepped := n.retention.age.forward + n.retention.age.backward
+		slack := int64(grace) + stepped + n.retention.age.down + k.ahead
+		from, due := n.retention.keptFrom(p, oldest, p.retention()+slack)
 		age, limit := n.now()-from, 2*p.retention()+slack
 		if !due || n.now()-k.retentionChanged <= limit || age <= limit-stepped {
 			continue
@@ -327,25 +333,25 @@ func (n *Node) Kept() {
 }
 
 // jumped checks that the frontier jumps in one step to the oldest retained record.
-func (n *Node) jumped(p *partition, v event.FrontierJumped) {
+func (ck *retentionChecker) jumped(p *partition, v event.FrontierJumped) {
 	if p.ages.highest == 0 {
-		n.failPart(p, model.Violate("INV-29",
+		ck.failPart(p, model.Violate("INV-29",
 			"the frontier jumped to %d although nothing was deleted", v.Oldest))
 		return
 	}
 	if v.Oldest != p.ages.low {
-		n.failPart(p, model.Violate("INV-29",
+		ck.failPart(p, model.Violate("INV-29",
 			"the frontier jumped from %d to %d, but the oldest retained offset is %d",
 			v.From, v.Oldest-1, p.ages.low))
 	}
 	dropped, err := p.model.Jump(v.From, v.Oldest)
-	n.failPart(p, err)
+	ck.failPart(p, err)
 	for _, d := range dropped {
 		delete(p.undelivered, d.Offset)
 	}
-	p.ages.jumps = append(p.ages.jumps, jump{to: v.Oldest - 1, at: n.now(), run: n.run})
-	n.Removed.Jumps++
-	n.Goal("the frontier jumped over a retention gap")
+	p.ages.jumps = append(p.ages.jumps, jump{to: v.Oldest - 1, at: ck.now(), run: ck.run})
+	ck.Removed.Jumps++
+	ck.Goal("the frontier jumped over a retention gap")
 }
 
 // jumpsSurvive checks that jumps are persisted like acks (COM-60).
@@ -365,9 +371,9 @@ func (p *partition) jumpsSurvive(frontier int64) error {
 
 // endRetention ends the given run of the node. A graceful stop makes the jumps of that run
 // durable, but not those of earlier runs, which a crash may have undone.
-func (n *Node) endRetention(run int, gracefully bool) {
-	n.age.downFrom = n.now()
-	for _, p := range n.order {
+func (ck *retentionChecker) endRetention(run int, gracefully bool) {
+	ck.age.downFrom = ck.now()
+	for _, p := range ck.order {
 		for i := range p.ages.jumps {
 			if j := &p.ages.jumps[i]; j.run == run {
 				j.stopped = gracefully
@@ -389,7 +395,7 @@ func (p *partition) lowest(v event.Leased) int64 {
 // node's process at the instant of the response.
 func (n *Node) AcceptedAs(topic string, ids []int) {
 	if newest := len(n.accepted) - len(ids); newest >= 0 {
-		n.checkRoundRobin(n.accepted[newest:], ids)
+		n.roundRobin.checkRoundRobin(n.accepted[newest:], ids)
 	}
 	n.accepted = n.accepted[:0]
 }

@@ -327,7 +327,7 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 	k.hashed = a.Hash != record.Hash{}
 	n.failPart(p, n.checkFields(p, k, e, a))
 	if k.hashed {
-		n.storedIdempotent(p, k, e, a)
+		n.duplicates.storedIdempotent(p, k, e, a)
 	}
 	if len(e.tracked.copies) == 0 {
 		e.tracked.firstStored = n.now()
@@ -366,7 +366,7 @@ func (n *Node) storeDelay(p *partition, k *Copy, e *message, a record.Attributes
 			early = e.tracked.delay - waited - drift
 			n.Goal("RTY-05 waited")
 		}
-		if ends, known := n.delayEnds(k, e, stamped); known {
+		if ends, known := n.schedule.delayEnds(k, e, stamped); known {
 			latest = min(latest, max(ends, latest)-int64(delay))
 		}
 	}

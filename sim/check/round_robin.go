@@ -16,6 +16,13 @@ import (
 // Concurrent produces may be answered in any order, so the checker cannot follow the rotation
 // exactly. It only limits how many produces in a row may go to one partition.
 
+// roundRobinChecker checks that messages without a key are spread over the partitions.
+type roundRobinChecker struct {
+	*Node
+	streaks map[topicKey]*streak
+	commits commitRate
+}
+
 // streak counts the consecutive produces that sent their keyless messages to the same partition.
 type streak struct {
 	partition int32
@@ -60,20 +67,20 @@ func (c *commitRate) began(now env.Instant) {
 // checkRoundRobin checks at each 202 that keyless messages are assigned round-robin (WAL-24, Q-47).
 // A batch counts as one produce. Tracked topics are not checked, because there a message's ID can
 // choose its partition, and dead letters use up turns that no 202 shows.
-func (n *Node) checkRoundRobin(accepted []event.Accepted, ids []int) {
+func (ck *roundRobinChecker) checkRoundRobin(accepted []event.Accepted, ids []int) {
 	var counted *streak
 	for i, v := range accepted {
-		a := n.Messages.list[ids[i]].address
+		a := ck.Messages.list[ids[i]].address
 		key := topicKey{v.Key.Topic, v.Incarnation}
 		keyless := a.Partition == engine.AnyPartition && len(a.Key) == 0
-		if !keyless || a.MinPartitions < 2 || n.cycle.known[key].topic.Tracked {
+		if !keyless || a.MinPartitions < 2 || ck.cycle.known[key].topic.Tracked {
 			continue
 		}
 
-		t := n.streaks[key]
-		if t == nil || t.run != n.run || t.partition != v.Key.Partition {
-			t = &streak{partition: v.Key.Partition, run: n.run, since: n.World.Now()}
-			n.streaks[key] = t
+		t := ck.streaks[key]
+		if t == nil || t.run != ck.run || t.partition != v.Key.Partition {
+			t = &streak{partition: v.Key.Partition, run: ck.run, since: ck.World.Now()}
+			ck.streaks[key] = t
 		}
 		if t == counted {
 			continue
@@ -82,31 +89,31 @@ func (n *Node) checkRoundRobin(accepted []event.Accepted, ids []int) {
 		t.inARow++
 		// The turn began before the streak's first 202, and a message gets its partition after it
 		// was first sent. So this never overestimates the age of the turn.
-		age := env.Instant(n.Messages.list[ids[i]].first).Sub(t.since)
+		age := env.Instant(ck.Messages.list[ids[i]].first).Sub(t.since)
 		if age > maxTurnTime+maxDrift(maxTurnTime)+time.Millisecond {
 			t.late++
 		}
 		if t.inARow > maxStreak {
-			n.checkLongTurn(t, v.Key.Topic, a)
+			ck.checkLongTurn(t, v.Key.Topic, a)
 		}
 	}
 }
 
 // checkLongTurn checks a streak that concurrent produces cannot explain, so that only load can.
-func (n *Node) checkLongTurn(t *streak, topic string, a Address) {
-	n.Goal("Q-47 long turn")
-	loaded := t.since < n.commits.loadedUntil
+func (ck *roundRobinChecker) checkLongTurn(t *streak, topic string, a Address) {
+	ck.Goal("Q-47 long turn")
+	loaded := t.since < ck.commits.loadedUntil
 	if loaded && t.inARow <= maxLoadedStreak && t.late <= maxStreak {
 		return
 	}
 	// Now and then a partition's turn is skipped. With two partitions, the other one then has two
 	// turns in a row.
-	if n.Waive(LongTurn, skippedTurn.If(loaded && a.MinPartitions == 2 && !t.second)) {
-		*t = streak{partition: t.partition, since: n.World.Now(), run: t.run, second: true}
+	if ck.Waive(LongTurn, skippedTurn.If(loaded && a.MinPartitions == 2 && !t.second)) {
+		*t = streak{partition: t.partition, since: ck.World.Now(), run: t.run, second: true}
 		return
 	}
-	n.fail(model.Violate("INV-01",
+	ck.fail(model.Violate("INV-01",
 		"the last %d keyless produces to %s, over %v, "+
 			"all went to partition %d of at least %d (WAL-24)",
-		t.inARow, topic, n.World.Now().Sub(t.since), t.partition, a.MinPartitions))
+		t.inARow, topic, ck.World.Now().Sub(t.since), t.partition, a.MinPartitions))
 }

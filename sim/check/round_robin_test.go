@@ -28,13 +28,13 @@ func TestLongTurns(t *testing.T) {
 		"1.2 s for one of two partitions":  {2, 120, 10 * time.Millisecond, false},
 	} {
 		err := inProcess(func(e *env.Env, n *Node) {
-			n.commits.loadedUntil = env.Forever
+			n.roundRobin.commits.loadedUntil = env.Forever
 			keyless := Address{Partition: engine.AnyPartition, MinPartitions: c.partitions}
 			for range c.messages {
 				id, _ := n.Messages.New("n1", "t", 0)
 				n.Messages.Addressed(id, keyless)
 				n.Messages.Attempted(id)
-				n.checkRoundRobin([]event.Accepted{{Key: key}}, []int{id})
+				n.roundRobin.checkRoundRobin([]event.Accepted{{Key: key}}, []int{id})
 				e.Sleep(c.gap)
 			}
 		})

@@ -13,6 +13,12 @@ import (
 // The checker cannot know the exact instant that the engine counts from, so delayBegins and
 // delayEnds compute bounds. The model then rejects a delivery that is too early or too late.
 
+// scheduleChecker checks that a delay begins and ends in time.
+type scheduleChecker struct {
+	*Node
+	producing []response // the produces in progress, with the times at which they began
+}
+
 // schedules is the part of [Messages] that these checks need.
 type schedules struct {
 	// commits holds, by record, the true start time of the earliest commit that may still store it.
@@ -42,10 +48,10 @@ func (n *Node) Producing(ids []int) (responded func(error)) {
 	m := n.Messages
 	began := n.now()
 	run := n.run
-	n.producing = append(n.producing, response{at: began, run: run})
+	n.schedule.producing = append(n.schedule.producing, response{at: began, run: run})
 	return func(err error) {
-		i := slices.Index(n.producing, response{at: began, run: run})
-		n.producing = slices.Delete(n.producing, i, i+1)
+		i := slices.Index(n.schedule.producing, response{at: began, run: run})
+		n.schedule.producing = slices.Delete(n.schedule.producing, i, i+1)
 		m.slowestAppend = max(m.slowestAppend, n.now()-began)
 		for _, id := range ids {
 			if err == nil {
@@ -56,37 +62,37 @@ func (n *Node) Producing(ids []int) (responded func(error)) {
 }
 
 // longestAppend returns the duration of the slowest produce so far, including those in progress.
-func (n *Node) longestAppend() int64 {
-	longest := n.Messages.slowestAppend
-	for _, p := range n.producing {
-		if p.run == n.run {
-			longest = max(longest, n.now()-p.at)
+func (ck *scheduleChecker) longestAppend() int64 {
+	longest := ck.Messages.slowestAppend
+	for _, p := range ck.producing {
+		if p.run == ck.run {
+			longest = max(longest, ck.now()-p.at)
 		}
 	}
 	return longest
 }
 
-func (n *Node) commitBegan(c *call) {
-	if n.Messages == nil || !n.Messages.tracking || c.Find {
+func (ck *scheduleChecker) commitBegan(c *call) {
+	if ck.Messages == nil || !ck.Messages.tracking || c.Find {
 		return
 	}
 	for _, origin := range c.Origins {
-		if _, earlier := n.Messages.commits[origin]; !earlier {
-			n.Messages.commits[origin] = int64(c.began)
+		if _, earlier := ck.Messages.commits[origin]; !earlier {
+			ck.Messages.commits[origin] = int64(c.began)
 		}
 	}
 }
 
 // commitFailed forgets a commit that cannot store its records any more.
-func (n *Node) commitFailed(c *call, err error) {
+func (ck *scheduleChecker) commitFailed(c *call, err error) {
 	refused := errors.Is(err, dispatch.ErrNotStored) || errors.Is(err, dispatch.ErrLater)
-	over := refused || (err != nil && n.cluster == nil) // a local commit cannot arrive late
-	if n.Messages == nil || !over {
+	over := refused || (err != nil && ck.cluster == nil) // a local commit cannot arrive late
+	if ck.Messages == nil || !over {
 		return
 	}
 	for _, origin := range c.Origins {
-		if n.Messages.commits[origin] == int64(c.began) {
-			delete(n.Messages.commits, origin)
+		if ck.Messages.commits[origin] == int64(c.began) {
+			delete(ck.Messages.commits, origin)
 		}
 	}
 }
@@ -107,8 +113,8 @@ func (e *message) delayBegins(stamped int64) int64 {
 // delayEnds returns the true time by which the delay of a copy must be over, if that is known. The
 // copy was committed at the true time stamped. All time since the 202 counts towards the delay,
 // except while the commit that stored the copy was under way.
-func (n *Node) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bool) {
-	m, r := n.Messages, e.tracked.response
+func (ck *scheduleChecker) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bool) {
+	m, r := ck.Messages, e.tracked.response
 	began, dispatched := m.commits[k.Origin]
 	original := k.Key.Topic == e.topic && e.attempts == 1 && r.at > 0 && !m.anyReingested
 	if !original || !dispatched || stamped < began-int64(time.Millisecond) {
@@ -120,7 +126,7 @@ func (n *Node) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bo
 	// timestamp, so allow for both. Skipping the check after any such step would be simpler. But
 	// the scripted situations would then go unchecked: they run last, when most simulations have
 	// had a step.
-	setBack := m.backward + min(max(stamped-n.now(), 0), m.backward)
-	underWay := int64(responseTime) + r.node.longestAppend() + n.now() - began
+	setBack := m.backward + min(max(stamped-ck.now(), 0), m.backward)
+	underWay := int64(responseTime) + r.node.schedule.longestAppend() + ck.now() - began
 	return r.at + delay + drift + setBack + underWay, true
 }

@@ -17,6 +17,9 @@ import (
 // The checks of caps (INV-16, INV-17) and of ages (INV-29) can therefore use the settings that the
 // client was promised, not those that the engine happens to apply.
 
+// settingsChecker checks that a change of settings takes effect and lasts.
+type settingsChecker struct{ *Node }
+
 // alteration tracks the alterations in progress for one topic name.
 type alteration struct {
 	open  int
@@ -61,83 +64,83 @@ func (n *Node) Altered(patch engine.TopicPatch, t metastore.Topic) {
 	}
 	for _, p := range n.order {
 		if _, open := p.model.Committed(); open && p.is(s.key) {
-			n.failPart(p, n.capsHold(p))
+			n.failPart(p, n.settings.capsHold(p))
 		}
 	}
 }
 
 // altered handles an alteration that is durable and about to take effect.
-func (n *Node) altered(t metastore.Topic) {
-	n.Topic(t)
-	s := n.cycle.known[topicKey{t.Name, t.ID}]
+func (ck *settingsChecker) altered(t metastore.Topic) {
+	ck.Topic(t)
+	s := ck.cycle.known[topicKey{t.Name, t.ID}]
 	// Altering announces only changes to the fields of type settings. A change that leaves those
 	// alone, such as a pause or new retry settings, is another request, and is not compared with
 	// the announced patch.
 	switched := t.DeliveryPaused != s.topic.DeliveryPaused || t.DeleteAcked != s.topic.DeleteAcked ||
 		t.Limits != s.topic.Limits || t.MaxSizeBytes != s.topic.MaxSizeBytes
 	unannounced := (t.Tracked || switched) && settingsOf(t) == settingsOf(s.topic)
-	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !unannounced {
+	if a := ck.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !unannounced {
 		if want := patched(s.topic, a.patch); settingsOf(t) != want {
-			n.fail(model.Violate("AVL-01",
+			ck.fail(model.Violate("AVL-01",
 				"topic %s was altered from %+v to %+v, but the request was %s",
 				t.Name, settingsOf(s.topic), settingsOf(t), describePatch(a.patch)))
 		}
 	}
-	n.recordSettings(s, t)
+	ck.recordSettings(s, t)
 }
 
 // purged checks that a purge does not change the settings.
-func (n *Node) purged(old topicKey, t metastore.Topic) {
-	s := n.cycle.known[old]
-	certain := n.cluster == nil && s != nil && !s.doubtful
+func (ck *settingsChecker) purged(old topicKey, t metastore.Topic) {
+	s := ck.cycle.known[old]
+	certain := ck.cluster == nil && s != nil && !s.doubtful
 	if certain && settingsOf(s.topic) != settingsOf(t) {
-		n.fail(model.Violate("AVL-01", "a purge changed the settings of %s from %+v to %+v",
+		ck.fail(model.Violate("AVL-01", "a purge changed the settings of %s from %+v to %+v",
 			t.Name, settingsOf(s.topic), settingsOf(t)))
 	}
 }
 
 // settingsReopened checks that recovery finds the last acknowledged settings.
-func (n *Node) settingsReopened(s *topicShadow, t metastore.Topic) {
-	a := n.cycle.altering[t.Name]
+func (ck *settingsChecker) settingsReopened(s *topicShadow, t metastore.Topic) {
+	a := ck.cycle.altering[t.Name]
 	altering := a != nil && a.open > 0
-	certain := n.cluster == nil && !s.doubtful && (a == nil || a.open == 0)
+	certain := ck.cluster == nil && !s.doubtful && (a == nil || a.open == 0)
 	if certain && settingsOf(s.topic) != settingsOf(t) {
-		n.fail(model.Violate("AVL-01", "topic %s has settings %+v after a restart, but had %+v",
+		ck.fail(model.Violate("AVL-01", "topic %s has settings %+v after a restart, but had %+v",
 			t.Name, settingsOf(t), settingsOf(s.topic)))
 	}
 	s.doubtful = s.doubtful && altering
-	n.recordSettings(s, t)
+	ck.recordSettings(s, t)
 }
 
 // recordSettings records the current settings of a topic.
-func (n *Node) recordSettings(s *topicShadow, t metastore.Topic) {
+func (ck *settingsChecker) recordSettings(s *topicShadow, t metastore.Topic) {
 	was := s.topic
 	s.topic = t
-	for _, p := range n.order {
+	for _, p := range ck.order {
 		if p.is(s.key) && was.DeleteAcked != t.DeleteAcked {
 			p.deleteAckedSet(t.DeleteAcked)
 		}
 		if p.is(s.key) && was.Expires() != t.Expires() {
-			p.expireSet(n.now())
+			p.expireSet(ck.now())
 		}
 		if p.is(s.key) && p.topic.RetentionMs != t.RetentionMs {
-			p.retentionChanged(t.RetentionMs, n.now())
+			p.retentionChanged(t.RetentionMs, ck.now())
 		}
 	}
 }
 
 // limitsSet checks that the caps of a lease table are those of its topic.
-func (n *Node) limitsSet(v event.LimitsSet) {
-	p := n.parts[v.Key]
+func (ck *settingsChecker) limitsSet(v event.LimitsSet) {
+	p := ck.parts[v.Key]
 	p.topic.MaxInFlight = int32(v.MaxInFlight)
 	p.topic.MaxAckedAhead = int32(v.MaxAckedAhead)
 	p.topic.Limits = v.Limits
 	p.wasFair = p.wasFair || v.Limits.Fair
-	n.failPart(p, n.capsHold(p))
+	ck.failPart(p, ck.capsHold(p))
 }
 
-func (n *Node) capsHold(p *partition) error {
-	want := n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].topic
+func (ck *settingsChecker) capsHold(p *partition) error {
+	want := ck.cycle.known[topicKey{p.key.Topic, p.topic.ID}].topic
 	if p.topic.Limits != want.Limits {
 		return model.Violate("LIM-07", "the lease table has the limits %+v, but the topic has %+v",
 			p.topic.Limits, want.Limits)

@@ -21,6 +21,12 @@ import (
 // The checkpoint may pass messages once they are durable in a spill log. They must still be
 // committed, even below the checkpoint, unless their topic is removed.
 
+// spillChecker checks that no message is lost in a spill log.
+type spillChecker struct {
+	*Node
+	state spillShadow
+}
+
 // spillShadow tracks a node's spilled messages.
 type spillShadow struct {
 	dirs   map[spillKey]string // spill log directories
@@ -49,19 +55,19 @@ func newSpillShadow() spillShadow {
 	}
 }
 
-// seeSpill handles spill log events.
-func (n *Node) seeSpill(v engine.Event) {
-	s := &n.spill
+// see handles spill log events.
+func (ck *spillChecker) see(v engine.Event) {
+	s := &ck.state
 	switch v := v.(type) {
 	case dispatch.SpillBegan:
 		s.dirs[spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}] = dataDir + "/" + v.Dir
 		s.until[spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}] = env.Forever
 	case dispatch.Spilled:
-		n.messagesSpilled(spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}, v.Seqs)
+		ck.messagesSpilled(spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}, v.Seqs)
 		for _, seq := range v.Seqs {
 			if v.Dedup {
 				s.hashed[seq] = true
-				n.Goal("RTY-12 waited")
+				ck.Goal("RTY-12 waited")
 			}
 		}
 	case dispatch.Dispatched:
@@ -71,44 +77,44 @@ func (n *Node) seeSpill(v engine.Event) {
 	case dispatch.RecordDiscarded:
 		s.finish(v.Seq) // mayDiscard requires that its topic is gone
 	case dispatch.SpillDelivered:
-		n.Goals["spilled and delivered"] += v.Records
+		ck.Goals["spilled and delivered"] += v.Records
 	case dispatch.SpillEnded:
-		s.until[spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}] = n.World.Now()
+		s.until[spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}] = ck.World.Now()
 		if left := s.count(spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}); left > 0 {
-			n.fail(model.Violate("INV-02",
+			ck.fail(model.Violate("INV-02",
 				"the spill log for %s/%d was removed with %d uncommitted messages",
 				v.Key.Topic, v.Key.Partition, left))
 		}
 	case dispatch.SpillDiscarded:
 		for _, dedup := range []bool{false, true} {
-			s.until[spillKey{incKey{v.Key, v.Incarnation}, dedup}] = n.World.Now()
+			s.until[spillKey{incKey{v.Key, v.Incarnation}, dedup}] = ck.World.Now()
 		}
-		if !n.isGone(topicKey{v.Key.Topic, v.Incarnation}) {
-			n.fail(model.Violate("INV-02",
+		if !ck.isGone(topicKey{v.Key.Topic, v.Incarnation}) {
+			ck.fail(model.Violate("INV-02",
 				"%d spilled messages for %s/%d were discarded although the topic exists",
 				v.Records, v.Key.Topic, v.Key.Partition))
 		}
-		n.Goal("a spill log was discarded with its topic")
+		ck.Goal("a spill log was discarded with its topic")
 	}
 }
 
 // messagesSpilled handles messages that moved from the WAL to a spill log, where they must be
 // durable.
-func (n *Node) messagesSpilled(at spillKey, seqs []uint64) {
-	file, size := n.newest(n.spill.dirs[at], walSuffix, math.MaxUint64)
+func (ck *spillChecker) messagesSpilled(at spillKey, seqs []uint64) {
+	file, size := ck.newest(ck.state.dirs[at], walSuffix, math.MaxUint64)
 	var first uint64
 	if _, err := fmt.Sscanf(path.Base(file), "%d", &first); err == nil && size == 0 && first > 0 {
 		// The log has begun to roll since the append, so the messages are in the segment before.
-		file, size = n.newest(n.spill.dirs[at], walSuffix, first-1)
+		file, size = ck.newest(ck.state.dirs[at], walSuffix, first-1)
 	}
-	n.survives("INV-03", "messages spilled", file, 0, size)
+	ck.durable.survives("INV-03", "messages spilled", file, 0, size)
 	for _, seq := range seqs {
-		n.log.dispatched(seq)
-		n.spill.ever[seq] = true
+		ck.log.dispatched(seq)
+		ck.state.ever[seq] = true
 		// The event that reports the spilling can come late. The spill log may already have
 		// delivered or discarded the message, in any run, or have passed it on to the dedup log.
-		if !n.log.sent[seq] && !n.spill.done[seq] && !n.spill.left[seq].dedup {
-			n.spill.left[seq] = at
+		if !ck.log.sent[seq] && !ck.state.done[seq] && !ck.state.left[seq].dedup {
+			ck.state.left[seq] = at
 		}
 	}
 }
@@ -117,7 +123,7 @@ func (n *Node) messagesSpilled(at spillKey, seqs []uint64) {
 // "". A log outlasts its cause by at most its longest backoff.
 func (c *Nodes) SpillCause(topic string, since env.Instant) Cause {
 	for _, n := range c.present() {
-		for at, until := range n.spill.until { // order-free: any
+		for at, until := range n.spill.state.until { // order-free: any
 			if at.Topic == topic && until >= since {
 				return c.Cause(since.Add(aftermath - dispatch.MaxDrainRetry))
 			}

@@ -13,6 +13,12 @@ import (
 // follows only the newest consume, and is abandoned at any event that is not about that consume's
 // own messages.
 
+// supplyChecker checks that a batch is as large as it can be.
+type supplyChecker struct {
+	*Node
+	state supply
+}
+
 // supply is what the newest consume must get.
 type supply struct {
 	task     int64
@@ -25,7 +31,7 @@ type supply struct {
 // Supplies records that the current task is about to consume from a single node whose disk is
 // healthy. Call it from the node's process.
 func (n *Node) Supplies(topic string, partition int32) {
-	n.supply = supply{}
+	n.supply.state = supply{}
 	if a := n.cycle.altering[topic]; n.changing(topic) || (a != nil && a.open > 0) {
 		return
 	}
@@ -41,11 +47,11 @@ func (n *Node) Supplies(topic string, partition int32) {
 		s.messages += p.model.Available(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
 		s.until = min(s.until, n.now()+int64(p.model.Visibility/2))
 	}
-	n.supply = s
+	n.supply.state = s
 }
 
-func (n *Node) seeSupply(v engine.Event) {
-	if n.supply.until == 0 {
+func (ck *supplyChecker) see(v engine.Event) {
+	if ck.state.until == 0 {
 		return
 	}
 	own := false
@@ -55,15 +61,15 @@ func (n *Node) seeSupply(v engine.Event) {
 	case event.LeaseEnded:
 		own = v.Cause == event.CauseCut
 	}
-	if !own || n.World.Current().ID() != n.supply.task {
-		n.supply = supply{}
+	if !own || ck.World.Current().ID() != ck.state.task {
+		ck.state = supply{}
 	}
 }
 
 // Supplied checks the response to the consume that [Node.Supplies] has announced, which had room
 // for limit messages. Call it at the instant the call returns.
 func (n *Node) Supplied(got []*engine.Delivery, limit int) {
-	s := n.supply
+	s := n.supply.state
 	if s.task != n.World.Current().ID() || n.now() >= s.until || s.messages == 0 {
 		return
 	}

@@ -79,7 +79,7 @@ func (n *Node) Unsynced(u sim.Unsynced) {
 			return
 		}
 	}
-	if u.Before == "" && !n.isThere(path.Dir(u.Path)) {
+	if u.Before == "" && !n.expected.isThere(path.Dir(u.Path)) {
 		return // its directory was moved away meanwhile
 	}
 	latched := n.namesLatchedIn >= max(n.run, 1)

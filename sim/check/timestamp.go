@@ -23,7 +23,7 @@ func (n *Node) CheckTimestamp(id int, d *engine.Delivery) error {
 	}
 	// A clock that has since been set forward makes the message seem older by as much, and one that
 	// has been set back makes it seem newer.
-	explained := tooOldBy <= n.age.forward && tooNewBy <= n.age.backward
+	explained := tooOldBy <= n.retention.age.forward && tooNewBy <= n.retention.age.backward
 	if !n.Waive(WrongTimestamp, clockStepped.If(explained)) {
 		return model.Violate("INV-01",
 			"%s: message %d of %s was first sent at %v but has timestamp %v",

@@ -29,6 +29,9 @@ import (
 //   - No token waits while a message is available. waiters.go checks that for all waiters (INV-17).
 //   - No hold lapses, unless a fault explains it (holdEnded).
 
+// tokenChecker checks that a token is spent only for an available message.
+type tokenChecker struct{ *Node }
+
 // tokenTravel is the longest that a notification and the registration of the next token take
 // together, in a cluster without faults.
 const tokenTravel = 50 * time.Millisecond
@@ -73,60 +76,60 @@ func (s *tokenShadow) holder(name string) *holderShadow {
 }
 
 // seeRequester handles events on the consumer's node.
-func (n *Node) seeRequester(event any) {
+func (ck *tokenChecker) seeRequester(event any) {
 	v, _ := event.(consume.Event)
-	n.reachAtRequester(v)
+	ck.reachAtRequester(v)
 	switch v.Step {
 	case consume.Registered, consume.Refreshed:
-		n.cluster.requester(n.name).ttls[v.TTL] = true
+		ck.cluster.requester(ck.name).ttls[v.TTL] = true
 	case consume.CallFailed:
-		n.cluster.requester(n.name).failedAt = n.World.Now()
+		ck.cluster.requester(ck.name).failedAt = ck.World.Now()
 	}
 }
 
 // seeToken handles the events of tokens and holds at an owner. A token must be served in its turn,
 // like any waiter (INV-19).
-func (n *Node) seeToken(token event.Token) {
-	s := n.waitersOf(token.Topic, token.Incarnation)
+func (ck *tokenChecker) seeToken(token event.Token) {
+	s := ck.waiters.waitersOf(token.Topic, token.Incarnation)
 	v := token.Event
 	if v.Holder != waitqueue.Watchers {
-		n.reachAtOwner(s, v)
+		ck.reachAtOwner(s, v)
 	}
 	h := s.holder(v.Holder)
 	id := event.WaiterID{Topic: token.Topic, Partition: engine.AnyPartition, Seq: v.Seq}
 	switch v.Step {
 	case waitqueue.TokenJoined:
 		s.live[id.Partition] = append(s.live[id.Partition], v.Seq)
-		n.fail(n.tokenJoined(h, v))
+		ck.fail(ck.tokenJoined(h, v))
 	case waitqueue.TokenReplaced:
-		n.fail(n.tokenJoined(h, v))
+		ck.fail(ck.tokenJoined(h, v))
 	case waitqueue.TokenLeft:
 		h.stands = false
-		n.fail(s.leave(id))
+		ck.fail(s.leave(id))
 	case waitqueue.TokenSpent:
-		n.fail(n.tokenSpent(s, token))
-		n.fail(s.first("notified", id))
-		n.fail(s.leave(id))
+		ck.fail(ck.tokenSpent(s, token))
+		ck.fail(s.first("notified", id))
+		ck.fail(s.leave(id))
 	default:
-		n.fail(n.holdEnded(s, v))
+		ck.fail(ck.holdEnded(s, v))
 	}
 }
 
 // tokenJoined checks that a node has only one token, with the TTL that it requested (INV-21).
-func (n *Node) tokenJoined(h *holderShadow, v waitqueue.Event) error {
+func (ck *tokenChecker) tokenJoined(h *holderShadow, v waitqueue.Event) error {
 	demoted := h.demoted && v.Until == h.until
 	h.demoted = false
 	ttl := v.Until.Sub(v.At)
 	isRemote := v.Holder != waitqueue.Watchers
 	switch {
-	case isRemote && n.registering[n.World.Current().ID()] != v.Holder && !demoted: // TOK-16
+	case isRemote && ck.registering[ck.World.Current().ID()] != v.Holder && !demoted: // TOK-16
 		return model.Violate("INV-21", "%s got a token without registering one", v.Holder)
 	case h.stands && v.Step == waitqueue.TokenJoined:
 		return model.Violate("INV-21", "%s has two tokens in one queue", v.Holder)
 	case h.stands && v.Until < h.until:
 		return model.Violate("INV-21",
 			"the token for %s was shortened by %v", v.Holder, h.until.Sub(v.Until))
-	case isRemote && v.Until != h.until && !n.cluster.requester(v.Holder).ttls[ttl]:
+	case isRemote && v.Until != h.until && !ck.cluster.requester(v.Holder).ttls[ttl]:
 		return model.Violate("INV-21", "a token has TTL %v, which %s never requested", ttl, v.Holder)
 	}
 	h.stands = true
@@ -136,15 +139,15 @@ func (n *Node) tokenJoined(h *holderShadow, v waitqueue.Event) error {
 
 // tokenSpent checks a notification. The notified node must have a live token (INV-21), and the
 // owner must have more available messages than it has already promised in holds (INV-20).
-func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
-	n.checked[tokenCheck]++
+func (ck *tokenChecker) tokenSpent(s *waitShadow, token event.Token) error {
+	ck.checked[tokenCheck]++
 	v := token.Event
 	available := 0
-	for _, p := range n.order {
+	for _, p := range ck.order {
 		if p.key.Topic == token.Topic && p.topic.ID == token.Incarnation && !p.left &&
-			!n.topicOf(p).DeliveryPaused {
+			!ck.topicOf(p).DeliveryPaused {
 			if p.model.Tracked() {
-				available += p.model.MayOffer(int(p.topic.MaxInFlight), n.time())
+				available += p.model.MayOffer(int(p.topic.MaxInFlight), ck.time())
 			} else {
 				available += p.model.Available(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
 			}
@@ -159,13 +162,13 @@ func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
 			v.Holder, token.Topic, available, len(s.holds))
 	}
 	h.stands = false
-	h.spent = n.World.Now()
+	h.spent = ck.World.Now()
 	s.holds[v.Hold] = true
 	return nil
 }
 
 // holdEnded checks that a hold ends once (INV-20), and lapses only after a fault (INV-22).
-func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
+func (ck *tokenChecker) holdEnded(s *waitShadow, v waitqueue.Event) error {
 	if !s.holds[v.Hold] {
 		return model.Violate("INV-20", "hold %d of %s ended twice", v.Hold, v.Holder)
 	}
@@ -174,12 +177,12 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 		return nil
 	}
 
-	c, h := n.cluster, s.holder(v.Holder)
+	c, h := ck.cluster, s.holder(v.Holder)
 	h.demoted = h.stands
 	if v.Holder == waitqueue.Watchers {
-		return n.watcherHoldLapsed()
+		return ck.watcherHoldLapsed()
 	}
-	fault := c.Cause(c.now().Add(-waitqueue.HoldTime), n, c.named(v.Holder))
+	fault := c.Cause(c.now().Add(-waitqueue.HoldTime), ck.Node, c.named(v.Holder))
 	if !c.Waive(LapsedHold, fault) {
 		return model.Violate("INV-22",
 			"a hold of %s lapsed without a fault between the two nodes", v.Holder)
@@ -190,18 +193,18 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 // watcherHoldLapsed checks a lapsed hold that was made for this node's multi-topic consumes. A
 // fault must explain it. The consume may have been busy with another topic, whose owner can be any
 // node, so a fault anywhere in the cluster counts.
-func (n *Node) watcherHoldLapsed() error {
-	since := n.World.Now().Add(-waitqueue.HoldTime)
+func (ck *tokenChecker) watcherHoldLapsed() error {
+	since := ck.World.Now().Add(-waitqueue.HoldTime)
 	fault := cmp.Or(
-		Paused.If(n.pausedUntil > since),
-		Down.If(!n.up(since)),
-		DiskSlow.If(n.Machine.DiskStalledUntil() > since),
-		n.Held(since),
-		Delays.If(n.Starve >= waitqueue.HoldTime/4))
-	if c := n.cluster; c != nil {
-		fault = cmp.Or(fault, n.Interruption(since), c.Cause(since))
+		Paused.If(ck.pausedUntil > since),
+		Down.If(!ck.up(since)),
+		DiskSlow.If(ck.Machine.DiskStalledUntil() > since),
+		ck.Held(since),
+		Delays.If(ck.Starve >= waitqueue.HoldTime/4))
+	if c := ck.cluster; c != nil {
+		fault = cmp.Or(fault, ck.Interruption(since), c.Cause(since))
 	}
-	if !n.Waive(LapsedHold, fault) {
+	if !ck.Waive(LapsedHold, fault) {
 		return model.Violate("INV-22", "a hold of a multi-topic consume lapsed without a fault")
 	}
 	return nil
@@ -209,28 +212,28 @@ func (n *Node) watcherHoldLapsed() error {
 
 // checkTokensPresent checks that this owner has a token from every node with a parked consumer
 // (INV-22).
-func (n *Node) checkTokensPresent(monotonic env.Instant) {
-	c, since := n.cluster, n.World.Now().Add(-tokenTravel)
+func (ck *tokenChecker) checkTokensPresent(monotonic env.Instant) {
+	c, since := ck.cluster, ck.World.Now().Add(-tokenTravel)
 	if c == nil || !c.Prompt {
 		return
 	}
-	for _, p := range n.order {
-		if !n.serves(p) {
+	for _, p := range ck.order {
+		if !ck.serves(p) {
 			continue
 		}
 		for _, other := range c.all {
-			if other == n || !other.parkedSince(topicKey{p.key.Topic, p.topic.ID}, since) {
+			if other == ck.Node || !other.tokens.parkedSince(topicKey{p.key.Topic, p.topic.ID}, since) {
 				continue
 			}
-			n.Goal("INV-22 a consumer was parked at another node")
-			h := n.waitersOf(p.key.Topic, p.topic.ID).holder(other.name)
+			ck.Goal("INV-22 a consumer was parked at another node")
+			h := ck.waiters.waitersOf(p.key.Topic, p.topic.ID).holder(other.name)
 			hasToken := h.stands && monotonic < h.until
 			justSpent := h.spent >= since // the next one may be on its way
 			if hasToken || justSpent {
 				continue
 			}
-			if !c.Waive(MissingToken, c.missingTokenCause(since, n, other)) {
-				n.failPart(p, model.Violate("INV-22",
+			if !c.Waive(MissingToken, c.missingTokenCause(since, ck.Node, other)) {
+				ck.failPart(p, model.Violate("INV-22",
 					"%s has a parked consumer but no token", other.name))
 			}
 		}
@@ -251,9 +254,9 @@ func (c *Nodes) missingTokenCause(since env.Instant, owner, holder *Node) Cause 
 
 // parkedSince reports whether a consume that accepts any partition of the topic has been parked on
 // this node from since until now.
-func (n *Node) parkedSince(topic topicKey, since env.Instant) bool {
-	s := n.waiters[topic]
-	if !n.serving || s == nil {
+func (ck *tokenChecker) parkedSince(topic topicKey, since env.Instant) bool {
+	s := ck.waiters.queues[topic]
+	if !ck.serving || s == nil {
 		return false
 	}
 	return slices.ContainsFunc(s.live[engine.AnyPartition], func(seq uint64) bool {

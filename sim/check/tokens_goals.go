@@ -18,32 +18,32 @@ const (
 )
 
 // reachAtRequester counts the goals that an event on the consumer's node reaches.
-func (n *Node) reachAtRequester(v consume.Event) {
+func (ck *tokenChecker) reachAtRequester(v consume.Event) {
 	switch v.Step {
 	case consume.PassedOn:
-		n.Goal(goalPassedOn)
+		ck.Goal(goalPassedOn)
 	case consume.ShareRefused:
-		n.Goal(goalShareRefused)
+		ck.Goal(goalShareRefused)
 	}
 }
 
 // reachAtOwner counts the goals that an event in an owner's wait queue reaches.
-func (n *Node) reachAtOwner(s *waitShadow, v waitqueue.Event) {
+func (ck *tokenChecker) reachAtOwner(s *waitShadow, v waitqueue.Event) {
 	switch v.Step {
 	case waitqueue.TokenJoined, waitqueue.TokenReplaced:
 		if v.Popped {
-			n.Goal(goalReplacedInFlight)
+			ck.Goal(goalReplacedInFlight)
 		}
 	case waitqueue.TokenSpent:
 		if v.At == s.passed {
-			n.Goal(goalNotifiedAfterPass)
+			ck.Goal(goalNotifiedAfterPass)
 		}
 	case waitqueue.HoldClaimed:
-		n.Goal(goalHoldClaimed)
+		ck.Goal(goalHoldClaimed)
 	case waitqueue.HoldPassed:
-		n.Goal(goalHoldPassed)
+		ck.Goal(goalHoldPassed)
 		s.passed = v.At
 	case waitqueue.HoldLapsed:
-		n.Goal(goalHoldLapsed)
+		ck.Goal(goalHoldLapsed)
 	}
 }

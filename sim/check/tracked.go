@@ -28,6 +28,12 @@ import (
 // The model counts failures and computes due times itself, from the leases and from what clients
 // asked for. The ledger's own reports are only claims, which are checked against it.
 
+// trackedChecker checks that due times, failures and dead letters agree with the model.
+type trackedChecker struct {
+	*Node
+	forwarding map[int64]*forwarding // the latest batch of dead letters, by task
+}
+
 // tracking is the part of a partition's shadow that only a tracked topic needs.
 type tracking struct {
 	sealed       bool                // not serving during a handover, so no lease can be acked
@@ -59,52 +65,52 @@ type forwarding struct {
 // onTime is how late a waiting consumer may get a message that has become due (RTY-05, RTY-06).
 const onTime = time.Second
 
-// seeTracked gets every event before the lease table's model does.
-func (n *Node) seeTracked(v engine.Event) {
-	if n.Messages == nil || !n.Messages.tracking {
+// see gets every event before the lease table's model does.
+func (ck *trackedChecker) see(v engine.Event) {
+	if ck.Messages == nil || !ck.Messages.tracking {
 		return
 	}
-	now := n.time()
+	now := ck.time()
 	switch v := v.(type) {
 	case event.Log:
-		if n.cluster == nil { // otherwise Nodes does this
-			n.readLog(v)
+		if ck.cluster == nil { // otherwise Nodes does this
+			ck.readLog(v)
 		}
 	case event.LedgerOpened:
-		n.ledgerOpened(n.parts[v.Key], v)
+		ck.ledgerOpened(ck.parts[v.Key], v)
 	case event.LimitsSet:
-		n.applySettings(n.parts[v.Key])
+		ck.applySettings(ck.parts[v.Key])
 	case event.PhaseChanged:
-		n.phaseChanged(n.cycle.all[incKey{v.Key, v.Incarnation}], v.To)
+		ck.phaseChanged(ck.cycle.all[incKey{v.Key, v.Incarnation}], v.To)
 	case event.Leased:
-		n.leasedTracked(n.parts[v.Key], v, now)
+		ck.leasedTracked(ck.parts[v.Key], v, now)
 	case event.Delivered:
-		n.deliveredTracked(n.Messages.terms[v.Nonce])
+		ck.deliveredTracked(ck.Messages.terms[v.Nonce])
 	case event.LeaseConfirmed:
-		n.leaseConfirmed(n.parts[v.Key], n.Messages.terms[v.Nonce])
+		ck.leases.leaseConfirmed(ck.parts[v.Key], ck.Messages.terms[v.Nonce])
 	case event.LeaseResumed:
-		n.leaseResumed(n.parts[v.Key], v)
+		ck.leases.leaseResumed(ck.parts[v.Key], v)
 	case event.Acked:
-		if p := n.parts[v.Key]; p.model.Tracked() {
+		if p := ck.parts[v.Key]; p.model.Tracked() {
 			p.model.SettledByAck(v.Offset, now.True)
 			if k := p.recordAt(v.Offset); k != nil {
 				k.ackedAt = now.True
 			}
 		}
 	case event.LeasesExpired:
-		n.expiredTracked(n.parts[v.Key], int64(v.At), v.Stalled, now)
+		ck.expiredTracked(ck.parts[v.Key], int64(v.At), v.Stalled, now)
 	case event.LedgerChanged:
-		n.ledgerChanged(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Change)
+		ck.ledgerChanged(ck.cycle.all[incKey{v.Key, v.Incarnation}], v.Change)
 	case event.Forwarding:
-		n.beginForward(n.cycle.all[incKey{v.Key, v.Incarnation}], v)
+		ck.beginForward(ck.cycle.all[incKey{v.Key, v.Incarnation}], v)
 	case event.Accepted:
-		n.acceptedLetter(v)
+		ck.acceptedLetter(v)
 	case event.DeadLettered:
-		n.deadLettered(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Entry)
+		ck.deadLettered(ck.cycle.all[incKey{v.Key, v.Incarnation}], v.Entry)
 	case event.OpenExpired:
-		n.Goal("RTY-03 retention")
+		ck.Goal("RTY-03 retention")
 	default:
-		n.seeJournal(v)
+		ck.ledger.seeJournal(v)
 	}
 }
 
@@ -122,18 +128,18 @@ func (n *Node) topicOf(p *partition) metastore.Topic {
 }
 
 // ledgerOpened starts tracking a partition, after a restart, a move or a switch from plain.
-func (n *Node) ledgerOpened(p *partition, v event.LedgerOpened) {
+func (ck *trackedChecker) ledgerOpened(p *partition, v event.LedgerOpened) {
 	for _, o := range p.model.Leased() {
 		if lease, _ := p.model.Lease(o); o >= p.model.HW { // taken by a consume on a predecessor
 			nonce := base.Nonce(lease.Nonce)
-			n.leaseEnded(p, event.LeaseEnded{Offset: o, Nonce: nonce, Cause: event.CauseReadFail})
+			ck.leaseEnded(p, event.LeaseEnded{Offset: o, Nonce: nonce, Cause: event.CauseReadFail})
 		}
 	}
 
-	n.checkOwed(p, v.State)
+	ck.leases.checkOwed(p, v.State)
 	p.model.Track(model.Policy{})
-	n.applySettings(p)
-	p.movedAt = n.now()
+	ck.applySettings(p)
+	p.movedAt = ck.now()
 	p.stuckAt = 0
 	p.spillFails = false
 	p.sealed = false
@@ -141,26 +147,26 @@ func (n *Node) ledgerOpened(p *partition, v event.LedgerOpened) {
 	newOwner := p.since > 0 && !p.ownState
 	if newOwner { // it need not know how long its messages have waited
 		for o := range p.model.HW {
-			p.model.Restart(o, n.now())
+			p.model.Restart(o, ck.now())
 		}
 	}
 
 	switch {
 	case p.model.Leases() > 0:
-		n.Goal("RTY-14 switched")
+		ck.Goal("RTY-14 switched")
 	case len(v.State.Runs) > 0 && newOwner:
-		n.Goal("RTY-13 moved")
+		ck.Goal("RTY-13 moved")
 	case len(v.State.Runs) > 0:
-		n.Goal("RTY-13 recovered")
+		ck.Goal("RTY-13 recovered")
 	}
 	if v.Report.Torn > 0 {
-		n.Goal("a journal was torn")
+		ck.Goal("a journal was torn")
 	}
 }
 
 // applySettings passes the topic's settings to the model.
-func (n *Node) applySettings(p *partition) {
-	t := n.topicOf(p)
+func (ck *trackedChecker) applySettings(p *partition) {
+	t := ck.topicOf(p)
 	p.model.Visibility = time.Duration(t.VisibilityMs) * time.Millisecond
 	if !p.model.Tracked() {
 		return
@@ -172,7 +178,7 @@ func (n *Node) applySettings(p *partition) {
 	}
 	if policy.MaxDeliveries != p.model.Policy().MaxDeliveries {
 		for _, o := range p.model.Leased() {
-			if t := n.termsOf(p, o); !t.delivered {
+			if t := ck.termsOf(p, o); !t.delivered {
 				t.limit = 0
 			}
 		}
@@ -181,31 +187,31 @@ func (n *Node) applySettings(p *partition) {
 		p.waiveForwards(targetUnlinked)
 	}
 	p.model.SetPolicy(policy)
-	p.movedAt = n.now()
+	p.movedAt = ck.now()
 	p.stuckAt = 0
 }
 
 // phaseChanged notes whether a partition has stopped serving for a handover, which interrupts its
 // leases and its forwarding of dead letters.
-func (n *Node) phaseChanged(p *partition, to event.Phase) {
+func (ck *trackedChecker) phaseChanged(p *partition, to event.Phase) {
 	p.sealed = to == event.Sealed
 	if !p.sealed {
 		return
 	}
 	p.waiveForwards(Move)
 	for _, o := range p.model.Leased() {
-		n.termsOf(p, o).interrupt()
+		ck.termsOf(p, o).interrupt()
 	}
 }
 
 // termsOf returns the terms of the live lease on an offset.
-func (n *Node) termsOf(p *partition, offset int64) *terms {
+func (ck *trackedChecker) termsOf(p *partition, offset int64) *terms {
 	lease, _ := p.model.Lease(offset)
-	return n.Messages.terms[base.Nonce(lease.Nonce)]
+	return ck.Messages.terms[base.Nonce(lease.Nonce)]
 }
 
 // leasedTracked checks that a message may be delivered.
-func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
+func (ck *trackedChecker) leasedTracked(p *partition, v event.Leased, now model.Time) {
 	o := v.Lease.Offset
 	length := v.Lease.Expiry.Sub(v.At)
 	m := p.model.Message(o)
@@ -220,25 +226,25 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 	}
 	t.least, t.most = m.Failures()
 	t.expired, t.mayHaveExpired = m.HasExpired()
-	n.Messages.terms[v.Lease.Nonce] = t
+	ck.Messages.terms[v.Lease.Nonce] = t
 	p.stuckAt = 0
 
 	if p.isDamaged(o) {
 		return // the ledger could not read its fields, and the consume will skip it
 	}
 	if t.tracked {
-		n.checked[delayCheck]++
+		ck.checked[delayCheck]++
 	}
 	forward, err := p.model.Early(o, now)
-	n.failPart(p, err)
+	ck.failPart(p, err)
 	if forward {
-		n.Waive(EarlyDelivery, clockSetForward)
+		ck.Waive(EarlyDelivery, clockSetForward)
 	}
 	if p.model.WasAcked(o) && t.tracked {
-		n.Waive(UndoneAck, cmp.Or(t.undone, TopicSwitched))
+		ck.Waive(UndoneAck, cmp.Or(t.undone, TopicSwitched))
 	}
 	if k := p.recordAt(o); k != nil && k.hashed {
-		n.checkNotDuplicate(p, k)
+		ck.duplicates.checkNotDuplicate(p, k)
 	}
 }
 
@@ -250,8 +256,8 @@ func (p *partition) isDamaged(offset int64) bool {
 // extendedTracked checks a change of a lease's expiry, of which there are three kinds: the owner
 // restarts the lease, a consume gives a new lease the length that it asked for, or a consumer
 // extends it. [Node.Received] checks the length in the second case.
-func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
-	t := n.Messages.terms[v.Lease.Nonce]
+func (ck *trackedChecker) extendedTracked(p *partition, v event.LeaseExtended) error {
+	t := ck.Messages.terms[v.Lease.Nonce]
 	length := v.Lease.Expiry.Sub(v.At)
 	extendFor := func(want time.Duration) error {
 		l := v.Lease
@@ -259,8 +265,8 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	}
 
 	if v.Restarted { // no consumer asked for this: the lease was only offered, or its response slow
-		if n.cluster != nil { // a peer may ask whether the lease in a late reply still holds
-			g := n.cluster.leases[v.Lease.Nonce]
+		if ck.cluster != nil { // a peer may ask whether the lease in a late reply still holds
+			g := ck.cluster.leases[v.Lease.Nonce]
 			t.kept = t.kept || !g.returned
 		}
 		if err := t.checkRestart(v); err != nil {
@@ -307,29 +313,29 @@ func (t *terms) checkRestart(v event.LeaseExtended) error {
 
 // deliveredTracked notes that a consume has returned. Its caller is the consumer only if that has
 // embedded the engine.
-func (n *Node) deliveredTracked(t *terms) {
+func (ck *trackedChecker) deliveredTracked(t *terms) {
 	t.delivered = true
-	if n.cluster == nil && !n.Messages.passingOn[n.World.Current().ID()] {
-		t.received = env.Instant(n.now())
-		t.via = n
+	if ck.cluster == nil && !ck.Messages.passingOn[ck.World.Current().ID()] {
+		t.received = env.Instant(ck.now())
+		t.via = ck.Node
 		t.embedded = true
 	}
 }
 
 // nacked counts a failure, unless the consumer has asked for a release (RTY-08).
-func (n *Node) nacked(p *partition, v event.LeaseEnded) {
-	t := n.Messages.terms[v.Nonce]
+func (ck *trackedChecker) nacked(p *partition, v event.LeaseEnded) {
+	t := ck.Messages.terms[v.Nonce]
 	a := t.action
 	switch {
 	case a.Op == private.OpRelease:
 		return
 	case a.Op == private.OpReleaseAfter:
-		p.model.ReleaseAfter(v.Offset, a.For, n.time())
+		p.model.ReleaseAfter(v.Offset, a.For, ck.time())
 		return
-	case a.Crashed && n.crashReported(p, v):
+	case a.Crashed && ck.crashReported(p, v):
 		return
-	case v.Cause == event.CauseRelease && !t.tracked && n.cluster != nil:
-		n.Waive(UncountedFailure, TopicSwitched)
+	case v.Cause == event.CauseRelease && !t.tracked && ck.cluster != nil:
+		ck.Waive(UncountedFailure, TopicSwitched)
 		return
 	}
 	r := model.Retry{
@@ -340,56 +346,56 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 	if r.HasDelay {
 		r.Delay = a.For
 	}
-	p.model.Fail(v.Offset, r, n.time())
+	p.model.Fail(v.Offset, r, ck.time())
 }
 
 // crashReported checks the owner's answer to a nack which reports that the worker crashed, and
 // returns whether the owner has forgiven it, by counting no failure. It must do so exactly for a
 // last delivery that was not isolated, because another message of the batch may have caused the
 // crash (RTY-09).
-func (n *Node) crashReported(p *partition, v event.LeaseEnded) (forgiven bool) {
+func (ck *trackedChecker) crashReported(p *partition, v event.LeaseEnded) (forgiven bool) {
 	forgiven = v.Cause == event.CauseRelease
 	switch must, may := p.model.ForgivesCrash(v.Offset); {
 	case must && !forgiven:
-		n.failPart(p, model.Violate("RTY-09",
+		ck.failPart(p, model.Violate("RTY-09",
 			"a crash has used up the last delivery of offset %d, which was not isolated", model.Offset(v.Offset)))
 	case forgiven && !may:
-		n.failPart(p, model.Violate("RTY-09", "a crash of offset %d is no failure", model.Offset(v.Offset)))
+		ck.failPart(p, model.Violate("RTY-09", "a crash of offset %d is no failure", model.Offset(v.Offset)))
 	case forgiven:
-		n.Goal("RTY-09 forgiven")
+		ck.Goal("RTY-09 forgiven")
 	}
-	p.model.Expired(v.Offset, true, !forgiven, n.time().True)
+	p.model.Expired(v.Offset, true, !forgiven, ck.time().True)
 	return forgiven
 }
 
 // expiredTracked counts a failure for each expired lease that a consumer received and could have
 // acked, and for no other (RTY-08).
-func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Time) {
+func (ck *trackedChecker) expiredTracked(p *partition, at int64, stalled bool, now model.Time) {
 	for _, o := range p.model.Leased() {
 		lease, _ := p.model.Lease(o)
-		t := n.termsOf(p, o)
+		t := ck.termsOf(p, o)
 		// The expiry of a lease that was granted while the topic was still plain is no failure. The
 		// exception is one that another ledger has resumed, and that its consumer has then
 		// confirmed.
 		if fromPlain := !t.tracked && (!t.resumed || !t.confirmed); fromPlain || at < lease.Expiry {
 			continue
 		}
-		n.checkOffer(p, t, env.Instant(lease.Expiry))
+		ck.leases.checkOffer(p, t, env.Instant(lease.Expiry))
 		if !stalled { // the next owner need not learn of an expiry during the handover
 			p.model.Expired(o, t.received != 0 && !p.sealed, t.confirmed, now.True)
 		}
 		switch {
 		case t.received == 0:
-			n.Goal("a lease expired before its delivery")
+			ck.Goal("a lease expired before its delivery")
 		case t.interrupted && !t.confirmed:
-			n.Waive(UncountedFailure, leaseInterrupted)
+			ck.Waive(UncountedFailure, leaseInterrupted)
 		case stalled:
-			n.checkStalled(p, o)
+			ck.checkStalled(p, o)
 		case t.confirmed:
 			p.model.Fail(o, model.Retry{}, now)
 		default:
 			ago := at - lease.Expiry // both are on the owner's clock
-			n.checkUncounted(p, o, t, env.Instant(now.True-ago))
+			ck.checkUncounted(p, o, t, env.Instant(now.True-ago))
 		}
 	}
 }
@@ -400,21 +406,21 @@ const minFreeze = 600 * time.Millisecond
 
 // checkStalled checks an expiry that the owner does not count as a failure because its own process
 // was stalled, so that the consumer could not ack. There must really have been a stall (RTY-08).
-func (n *Node) checkStalled(p *partition, offset int64) {
+func (ck *trackedChecker) checkStalled(p *partition, offset int64) {
 	var cause Cause
-	if n.frozenUntil > 0 && n.World.Now() < n.frozenUntil.Add(time.Second) {
+	if ck.frozenUntil > 0 && ck.World.Now() < ck.frozenUntil.Add(time.Second) {
 		cause = Paused
 	}
 	// If the scheduler starves the ledger's timer, that looks like a stall to the owner, even
 	// though its other tasks are running.
-	starved := n.Machine.LastStarvation("ledger timer")
-	now := n.World.Now()
+	starved := ck.Machine.LastStarvation("ledger timer")
+	now := ck.World.Now()
 	starvedSoFar := starved.For - max(starved.Until.Sub(now), 0)
 	if starvedSoFar >= minFreeze && now < starved.Until.Add(time.Second) {
 		cause = StarvedTimer
 	}
-	if !n.Waive(UncountedFailure, cause) {
-		n.failPart(p, model.Violate("RTY-08",
+	if !ck.Waive(UncountedFailure, cause) {
+		ck.failPart(p, model.Violate("RTY-08",
 			"the expiry of offset %d is no failure, although its owner was running", model.Offset(offset)))
 	}
 }
@@ -425,58 +431,58 @@ const confirmTime = 250 * time.Millisecond
 // checkUncounted checks an expiry, at the true time expiry, that does not count as a failure
 // although a consumer had received the lease. The node that sent the response reports that to the
 // owner, so something must have kept this report from arriving (RTY-08).
-func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.Instant) {
+func (ck *trackedChecker) checkUncounted(p *partition, offset int64, t *terms, expiry env.Instant) {
 	var cause Cause
 	switch {
 	case expiry.Sub(t.received) < confirmTime:
 		cause = leaseAlmostOver
-	case t.via == n && t.viaClosing: // its engine refuses the report
+	case t.via == ck.Node && t.viaClosing: // its engine refuses the report
 		cause = ownerStopping
 	case p.gone: // the report names a topic that no longer exists
 		cause = topicRemoved
-	case n.cluster == nil:
-	case t.via != n:
-		cause = n.cluster.CauseOrLag(t.received, n, t.via)
-	case n.pausedUntil > t.received: // the report crosses no network
+	case ck.cluster == nil:
+	case t.via != ck.Node:
+		cause = ck.cluster.CauseOrLag(t.received, ck.Node, t.via)
+	case ck.pausedUntil > t.received: // the report crosses no network
 		cause = Paused
 	}
-	if !n.Waive(UncountedFailure, cause) {
-		n.failPart(p, model.Violate("RTY-08",
+	if !ck.Waive(UncountedFailure, cause) {
+		ck.failPart(p, model.Violate("RTY-08",
 			"a consumer held offset %d for %v, but the expiry of its lease is no failure",
 			model.Offset(offset), expiry.Sub(t.received)))
 	}
 }
 
-func (n *Node) ledgerChanged(p *partition, c ledger.Change) {
+func (ck *trackedChecker) ledgerChanged(p *partition, c ledger.Change) {
 	switch c.Kind {
 	case ledger.Delayed:
 		if p.since > 0 {
-			p.model.Restart(c.Offset, n.now())
+			p.model.Restart(c.Offset, ck.now())
 		}
 	case ledger.Revived:
-		n.Goal("RTY-09 revived")
+		ck.Goal("RTY-09 revived")
 		p.model.Message(c.Offset).MayLoseText()
 	case ledger.Duplicate:
-		n.dropped(p, c.Offset)
+		ck.duplicates.dropped(p, c.Offset)
 	}
 }
 
 // beginForward checks a batch of messages that is about to be dead-lettered. Each needs a cause,
 // and one that was dead-lettered before needs a cause for the repeat too (RTY-09).
-func (n *Node) beginForward(p *partition, v event.Forwarding) {
+func (ck *trackedChecker) beginForward(p *partition, v event.Forwarding) {
 	to := topicKey{v.Target, v.TargetIncarnation}
-	if n.forwarding == nil {
-		n.forwarding = map[int64]*forwarding{}
+	if ck.forwarding == nil {
+		ck.forwarding = map[int64]*forwarding{}
 	}
-	n.forwarding[n.World.Current().ID()] = &forwarding{p: p, offsets: v.Offsets}
+	ck.forwarding[ck.World.Current().ID()] = &forwarding{p: p, offsets: v.Offsets}
 	p.interruption = ""
-	if n.cluster != nil && n.node != nil && !n.node.MembershipValid() {
-		n.failPart(p, model.Violate("RTY-03", "dead letters are forwarded without a valid membership lease"))
+	if ck.cluster != nil && ck.node != nil && !ck.node.MembershipValid() {
+		ck.failPart(p, model.Violate("RTY-03", "dead letters are forwarded without a valid membership lease"))
 	}
 
 	for _, o := range v.Offsets {
 		m := p.model.Message(o)
-		h := hop{node: n, from: p.key.Topic, to: to, texts: m.Texts()}
+		h := hop{node: ck.Node, from: p.key.Topic, to: to, texts: m.Texts()}
 		h.least, h.most = m.Failures()
 		h.reasons = deathReasons(m.MayDie())
 
@@ -486,17 +492,17 @@ func (n *Node) beginForward(p *partition, v event.Forwarding) {
 		}
 		switch {
 		case len(h.reasons) == 0:
-			n.failPart(p, model.Violate("RTY-09",
+			ck.failPart(p, model.Violate("RTY-09",
 				"offset %d is dead-lettered after %d failures, without a cause", model.Offset(o), h.most))
-		case p.model.IsSettledForGood(o), again && !n.Waive(SecondDeadLetter, before.again):
-			n.failPart(p, model.Violate("RTY-09",
+		case p.model.IsSettledForGood(o), again && !ck.Waive(SecondDeadLetter, before.again):
+			ck.failPart(p, model.Violate("RTY-09",
 				"offset %d is dead-lettered, although it was acked or dead-lettered before", model.Offset(o)))
 		case again:
-			n.Goal("RTY-09 twice")
+			ck.Goal("RTY-09 twice")
 		}
 
 		if k := p.recordAt(o); k != nil {
-			a := &n.Messages.list[k.Message].tracked
+			a := &ck.Messages.list[k.Message].tracked
 			a.hops = append(a.hops, h)
 		}
 	}
@@ -515,8 +521,8 @@ func deathReasons(exhausted, rejected bool) (reasons []record.Reason) {
 }
 
 // acceptedLetter notes a dead letter that is durable in the WAL.
-func (n *Node) acceptedLetter(v event.Accepted) {
-	f := n.forwarding[n.World.Current().ID()]
+func (ck *trackedChecker) acceptedLetter(v event.Accepted) {
+	f := ck.forwarding[ck.World.Current().ID()]
 	if f == nil {
 		return
 	}
@@ -541,60 +547,60 @@ func (p *partition) waiveForwards(cause Cause) {
 }
 
 // deadLettered checks that a message is settled only once its dead letter is durable (RTY-03).
-func (n *Node) deadLettered(p *partition, e ledger.Entry) {
-	n.checked[deadLetterCheck]++
-	f := n.forwarding[n.World.Current().ID()]
+func (ck *trackedChecker) deadLettered(p *partition, e ledger.Entry) {
+	ck.checked[deadLetterCheck]++
+	f := ck.forwarding[ck.World.Current().ID()]
 	if f == nil || f.p != p || !slices.Contains(f.offsets[:f.accepted], e.Offset) {
-		n.failPart(p, model.Violate("RTY-03", "offset %d was settled, but its dead letter is not durable", model.Offset(e.Offset)))
+		ck.failPart(p, model.Violate("RTY-03", "offset %d was settled, but its dead letter is not durable", model.Offset(e.Offset)))
 	}
-	n.Goal("RTY-09 " + e.Dying.String())
+	ck.Goal("RTY-09 " + e.Dying.String())
 	p.model.Discard(e.Offset)
-	p.model.Settled(e.Offset, n.now())
-	p.movedAt = n.now()
+	p.model.Settled(e.Offset, ck.now())
+	p.movedAt = ck.now()
 }
 
 // checkOnTime checks at quiescence that no message stays due while a consumer waits for it (RTY-05,
 // RTY-06, RTY-07). A ledger that is working through a backlog is not stuck, so each lease and each
 // spill restarts the clock.
-func (n *Node) checkOnTime(p *partition, waits bool) {
-	offset, _, due := n.due(p)
+func (ck *trackedChecker) checkOnTime(p *partition, waits bool) {
+	offset, _, due := ck.due(p)
 	switch {
-	case !due || !waits || !n.delivers(p) || p.gone:
+	case !due || !waits || !ck.delivers(p) || p.gone:
 		p.stuckAt = 0
-	case p.stuckAt == 0 || p.stuckOffset != offset || p.stuckAt < int64(n.pausedUntil):
-		p.stuckAt = n.now()
+	case p.stuckAt == 0 || p.stuckOffset != offset || p.stuckAt < int64(ck.pausedUntil):
+		p.stuckAt = ck.now()
 		p.stuckOffset = offset
-	case n.now()-p.stuckAt > int64(onTime) && !n.waiveLateness(p):
-		n.failPart(p, model.Violate("RTY-05",
+	case ck.now()-p.stuckAt > int64(onTime) && !ck.waiveLateness(p):
+		ck.failPart(p, model.Violate("RTY-05",
 			"at quiescence, offset %d has been due for more than %v while a consumer waits",
-			model.Offset(offset), time.Duration(n.now()-p.stuckAt)))
+			model.Offset(offset), time.Duration(ck.now()-p.stuckAt)))
 	}
 }
 
 // due returns the message that a consumer of p is owed, and since when.
-func (n *Node) due(p *partition) (offset, since int64, ok bool) {
-	offset, since, ok = p.model.Due(int(p.topic.MaxInFlight), n.time())
-	return offset, since, ok && !n.isLimited(p)
+func (ck *trackedChecker) due(p *partition) (offset, since int64, ok bool) {
+	offset, since, ok = p.model.Due(int(p.topic.MaxInFlight), ck.time())
+	return offset, since, ok && !ck.isLimited(p)
 }
 
-func (n *Node) waiveLateness(p *partition) bool {
-	return p.spillFails && n.Waive(LateDelivery, spillFailed)
+func (ck *trackedChecker) waiveLateness(p *partition) bool {
+	return p.spillFails && ck.Waive(LateDelivery, spillFailed)
 }
 
 // emptyTracked checks that an empty response to a consume sent at true time asked has not passed
 // over a message that was due (RTY-07).
-func (n *Node) emptyTracked(p *partition, asked int64) error {
-	offset, since, due := n.due(p)
-	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil))
+func (ck *trackedChecker) emptyTracked(p *partition, asked int64) error {
+	offset, since, due := ck.due(p)
+	since = max(since, p.movedAt, p.expiredAt, int64(ck.booted), int64(ck.pausedUntil))
 	late := time.Duration(asked - since)
-	limit := onTime + n.slack()
-	if !due || late <= limit || n.waiveLateness(p) {
+	limit := onTime + ck.slack()
+	if !due || late <= limit || ck.waiveLateness(p) {
 		return nil
 	}
-	if n.Waive(LateDelivery, n.Held(env.Instant(since))) {
+	if ck.Waive(LateDelivery, ck.Held(env.Instant(since))) {
 		return nil
 	}
 	return model.Violate("RTY-07",
 		"%s %s/%d: a consume found nothing, although offset %d had been due for %v",
-		model.Node(n.name), p.key.Topic, p.key.Partition, model.Offset(offset), late)
+		model.Node(ck.name), p.key.Topic, p.key.Partition, model.Offset(offset), late)
 }

@@ -273,7 +273,7 @@ func TestUpkeepIsAllowed(t *testing.T) {
 		see(event.TidyFailed{Name: "t", Err: errBroken}) // the sync that followed it failed
 		n.MatchesDisk(describing(private.TopicView{Topic: again()}))
 		n.MatchesDisk(describing(private.TopicView{Topic: again(), Placed: true}))
-		require.Empty(t, n.expected.unplaced)
+		require.Empty(t, n.expected.state.unplaced)
 	}))
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		aDirectory(t, n, -1)

@@ -26,6 +26,15 @@ import (
 //
 // Node.Quiet also runs the checks of other files that need a quiescent node.
 
+// waiterChecker checks that waiters are served in order, and none is forgotten.
+type waiterChecker struct {
+	*Node
+	queues   map[topicKey]*waitShadow // of the current run
+	topics   []topicKey               // the keys of queues, in the order of their first event
+	waitedAt int64                    // true time of the last event about a parked request
+	taken    map[int64][]taken        // leases taken by consumes in progress, by task
+}
+
 // waitShadow is the expected state of the queues of one topic (INV-19).
 type waitShadow struct {
 	live   map[int32][]uint64 // requests and tokens by queue, in the order of joining
@@ -46,13 +55,13 @@ func newWaitShadow() *waitShadow {
 	}
 }
 
-func (n *Node) waitersOf(topic string, incarnation base.Incarnation) *waitShadow {
+func (ck *waiterChecker) waitersOf(topic string, incarnation base.Incarnation) *waitShadow {
 	key := topicKey{topic, incarnation}
-	s := n.waiters[key]
+	s := ck.queues[key]
 	if s == nil {
 		s = newWaitShadow()
-		n.waiters[key] = s
-		n.topics = append(n.topics, key)
+		ck.queues[key] = s
+		ck.topics = append(ck.topics, key)
 	}
 	return s
 }
@@ -63,33 +72,33 @@ type topicKey struct {
 	incarnation base.Incarnation
 }
 
-// seeWaiter handles the events of parked requests.
-func (n *Node) seeWaiter(v engine.Event) {
-	n.waitedAt = n.now()
+// see handles the events of parked requests.
+func (ck *waiterChecker) see(v engine.Event) {
+	ck.waitedAt = ck.now()
 	switch v := v.(type) {
 	case event.WaiterJoined:
-		s := n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation)
+		s := ck.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation)
 		s.live[v.Waiter.Partition] = append(s.live[v.Waiter.Partition], v.Waiter.Seq)
 		s.joined = v.Waiter.Seq
-		if n.cluster != nil {
-			s.joinedAt[s.joined] = n.World.Now()
+		if ck.cluster != nil {
+			s.joinedAt[s.joined] = ck.World.Now()
 		}
 	case event.WaiterLeft:
-		n.fail(n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).leave(v.Waiter))
+		ck.fail(ck.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).leave(v.Waiter))
 	case event.WaiterServed:
-		n.checked[waiterCheck]++
-		n.fail(n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).serve(v.Waiter, v.Err))
+		ck.checked[waiterCheck]++
+		ck.fail(ck.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).serve(v.Waiter, v.Err))
 	case event.PumpPass:
-		s := n.waitersOf(v.Topic, v.Incarnation)
+		s := ck.waitersOf(v.Topic, v.Incarnation)
 		s.pass = s.joined
 		clear(s.tried)
 	case event.PumpPutBack:
 		if v.Again {
-			n.Goal("S-01") // the pump put a waiter back, found the flag cleared and ran again
+			ck.Goal("S-01") // the pump put a waiter back, found the flag cleared and ran again
 		}
-		s := n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation)
+		s := ck.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation)
 		s.tried[v.Waiter.Partition] = true
-		n.fail(s.first("put back", v.Waiter))
+		ck.fail(s.first("put back", v.Waiter))
 	}
 }
 
@@ -144,21 +153,21 @@ func (s *waitShadow) leave(w event.WaiterID) error {
 
 // delivered checks that a message leaves the engine only under a live lease, and only once for each
 // lease (INV-18, CON-19).
-func (n *Node) delivered(p *partition, v event.Delivered) {
-	n.checked[handoffCheck]++
+func (ck *waiterChecker) delivered(p *partition, v event.Delivered) {
+	ck.checked[handoffCheck]++
 	nonce, reserved := p.undelivered[v.Offset]
 	lease, live := p.model.Lease(v.Offset)
 	switch {
 	case p.foreign[int64(v.Nonce)]:
-		n.failPart(p, model.Violate("INV-01",
+		ck.failPart(p, model.Violate("INV-01",
 			"offset %d was delivered under nonce %d by a consume that read an old incarnation's log (LOG-20)",
 			model.Offset(v.Offset), v.Nonce))
 	case !reserved || nonce != int64(v.Nonce):
-		n.failPart(p, model.Violate("INV-18",
+		ck.failPart(p, model.Violate("INV-18",
 			"offset %d was delivered under nonce %d, which is not an undelivered lease",
 			model.Offset(v.Offset), v.Nonce))
 	case !live || lease.Nonce != int64(v.Nonce) || int64(v.At) >= lease.Expiry:
-		n.failPart(p, model.Violate("INV-18",
+		ck.failPart(p, model.Violate("INV-18",
 			"offset %d was delivered under nonce %d, whose lease has ended", model.Offset(v.Offset), v.Nonce))
 	}
 	delete(p.undelivered, v.Offset)
@@ -172,19 +181,19 @@ func (n *Node) Quiet(monotonic env.Instant) {
 	if n.cluster == nil { // a cluster member is also quiescent while a retry waits for a peer
 		n.Retried()
 	}
-	n.checkDescriptors()
-	n.checkTokensPresent(monotonic)
+	n.cadence.checkDescriptors()
+	n.tokens.checkTokensPresent(monotonic)
 	for _, p := range n.order {
-		n.orphans(p, int64(monotonic))
+		n.waiters.orphans(p, int64(monotonic))
 		if n.Messages != nil && n.Messages.tracking {
-			n.checkJournal(p)
+			n.ledger.checkJournal(p)
 		}
 		if p.model.Tracked() {
-			n.checkOnTime(p, n.waiters[topicKey{p.key.Topic, p.topic.ID}].waitsFor(p.key.Partition))
+			n.tracked.checkOnTime(p, n.waiters.queues[topicKey{p.key.Topic, p.topic.ID}].waitsFor(p.key.Partition))
 		}
 	}
-	for _, topic := range n.topics {
-		s := n.waiters[topic]
+	for _, topic := range n.waiters.topics {
+		s := n.waiters.queues[topic]
 		if t := n.cycle.known[topic]; t != nil && t.gone {
 			n.fail(s.checkEmpty(topic, "the topic is gone (Q-24)", 0))
 		}
@@ -200,7 +209,7 @@ func (n *Node) Quiet(monotonic env.Instant) {
 					"at quiescence, offset %d is available but %d waiters are parked (%d of them pinned)",
 					model.Offset(offset), shared+pinned, pinned))
 			}
-			n.withheldWhileParked(p)
+			n.waiters.withheldWhileParked(p)
 		}
 	}
 }
@@ -219,9 +228,9 @@ func (s *waitShadow) waitsFor(partition int32) bool {
 // QuietClosing runs the quiescence checks while the engine is closing. No request may be parked,
 // because it would block the shutdown.
 func (n *Node) QuietClosing() {
-	for _, topic := range n.topics {
+	for _, topic := range n.waiters.topics {
 		// The watchers' token outlasts the multi-topic consumes, and nothing waits for it.
-		s, tokens := n.waiters[topic], 0
+		s, tokens := n.waiters.queues[topic], 0
 		if h := s.holders[waitqueue.Watchers]; h != nil && h.stands {
 			tokens = 1
 		}
@@ -247,14 +256,14 @@ func (s *waitShadow) checkEmpty(topic topicKey, why string, tokens int) error {
 
 // orphans checks that every lease was given to a request (INV-18). No lease may be taken in advance
 // for a later request (PUMP-10).
-func (n *Node) orphans(p *partition, now int64) {
+func (ck *waiterChecker) orphans(p *partition, now int64) {
 	if len(p.undelivered) == 0 {
 		return
 	}
 	for _, o := range slices.Sorted(maps.Keys(p.undelivered)) {
 		nonce := p.undelivered[o]
 		if l, live := p.model.Lease(o); live && l.Nonce == nonce && now < l.Expiry {
-			n.failPart(p, model.Violate("INV-18",
+			ck.failPart(p, model.Violate("INV-18",
 				"at quiescence, offset %d is leased for another %v but was not given to any request",
 				model.Offset(o), time.Duration(l.Expiry-now)))
 			return
@@ -264,9 +273,9 @@ func (n *Node) orphans(p *partition, now int64) {
 }
 
 // withheldWhileParked records that a request is parked at a cap.
-func (n *Node) withheldWhileParked(p *partition) {
+func (ck *waiterChecker) withheldWhileParked(p *partition) {
 	if p.model.Leases() >= int(p.topic.MaxInFlight) {
-		n.Goal("a waiter is parked at the in-flight cap")
+		ck.Goal("a waiter is parked at the in-flight cap")
 	}
 }
 
@@ -278,12 +287,12 @@ type taken struct {
 
 // ConsumeBegins records that the current task is starting a consume. Call it from the node's
 // process.
-func (n *Node) ConsumeBegins() { n.taken[n.World.Current().ID()] = nil }
+func (n *Node) ConsumeBegins() { n.waiters.taken[n.World.Current().ID()] = nil }
 
 // takes records a lease that the running task took.
-func (n *Node) takes(p *partition, offset, nonce int64) {
-	task := n.World.Current().ID()
-	n.taken[task] = append(n.taken[task], taken{p, offset, nonce})
+func (ck *waiterChecker) takes(p *partition, offset, nonce int64) {
+	task := ck.World.Current().ID()
+	ck.taken[task] = append(ck.taken[task], taken{p, offset, nonce})
 }
 
 // ConsumeReturned checks a consume's leases at the instant it returns. Each leased message must be
@@ -292,7 +301,7 @@ func (n *Node) takes(p *partition, offset, nonce int64) {
 // reading.
 func (n *Node) ConsumeReturned(monotonic env.Instant) {
 	task := n.World.Current().ID()
-	for _, t := range n.taken[task] {
+	for _, t := range n.waiters.taken[task] {
 		lease, live := t.p.model.Lease(t.offset)
 		stillLeased := live && lease.Nonce == t.nonce && int64(monotonic) < lease.Expiry
 		if t.p.gone || t.p.undelivered[t.offset] != t.nonce || !stillLeased {
@@ -302,7 +311,7 @@ func (n *Node) ConsumeReturned(monotonic env.Instant) {
 			"a consume returned without delivering or releasing offset %d, which stays leased for another %v",
 			model.Offset(t.offset), time.Duration(lease.Expiry-int64(monotonic))))
 	}
-	delete(n.taken, task)
+	delete(n.waiters.taken, task)
 }
 
 // delivers reports whether the partition must offer its messages. It follows the settings that the

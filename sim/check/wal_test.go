@@ -100,7 +100,7 @@ func TestStopWithCoarseEvents(t *testing.T) {
 					listen(v)
 				}
 			}
-			n.checkWALClosed()
+			n.names.checkWALClosed()
 		})
 	}
 	require.NoError(t, stop([]engine.Event{failure}))

@@ -17,6 +17,14 @@ import (
 // table (COM-37). If the acked offsets do not all fit, it must keep the lowest ones, because the
 // acks nearest to the oldest open message are promised to survive a restart (INV-13).
 
+// windowChecker checks that the committer writes the state that it has just read.
+type windowChecker struct {
+	*Node
+	lastRead map[int64]tableState // the lease table state that each task read last
+	// overflows counts the windows that keepsLowest has read back from the disk.
+	overflows int
+}
+
 // tableState is the lease table state that a task last read.
 type tableState struct {
 	key       engine.Key
@@ -25,26 +33,26 @@ type tableState struct {
 }
 
 // readState records the lease table state that a task read.
-func (n *Node) readState(v event.ConsumerSnapshot) {
-	if n.lastRead == nil {
-		n.lastRead = map[int64]tableState{}
+func (ck *windowChecker) readState(v event.ConsumerSnapshot) {
+	if ck.lastRead == nil {
+		ck.lastRead = map[int64]tableState{}
 	}
-	n.lastRead[n.World.Current().ID()] = tableState{v.Key, v.State.Committed, len(v.State.Ahead)}
+	ck.lastRead[ck.World.Current().ID()] = tableState{v.Key, v.State.Committed, len(v.State.Ahead)}
 }
 
 // writesState checks that a window holds the state that its task received last, and nothing older
 // (COM-37, INF-39).
-func (n *Node) writesState(v committer.WindowWritten) {
-	s, ok := n.lastRead[n.World.Current().ID()]
+func (ck *windowChecker) writesState(v committer.WindowWritten) {
+	s, ok := ck.lastRead[ck.World.Current().ID()]
 	key := engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition}
 	if !ok || s.key != key || s.committed != v.Committed || s.ahead != v.Ahead {
-		n.fail(model.Violate("COM-37",
+		ck.fail(model.Violate("COM-37",
 			"a window for %v has frontier %d and %d ahead, but the last state read was %d and %d from %v",
 			v.Key, v.Committed, v.Ahead, s.committed, s.ahead, s.key))
 	}
-	if v.Err == nil && v.Stored < v.Ahead && n.overflows < overflowsRead {
-		n.overflows++
-		n.keepsLowest(n.parts[key], v)
+	if v.Err == nil && v.Stored < v.Ahead && ck.overflows < overflowsRead {
+		ck.overflows++
+		ck.keepsLowest(ck.parts[key], v)
 	}
 }
 
@@ -53,8 +61,8 @@ const overflowsRead = 3
 
 // keepsLowest reads a window that could not hold all offsets, and checks that it holds the lowest
 // ones (INV-13, COM-36).
-func (n *Node) keepsLowest(p *partition, v committer.WindowWritten) {
-	dir, err := disk.FS(n.Machine.Disk().Clone()).OpenRoot(directoryOf(p.key), false)
+func (ck *windowChecker) keepsLowest(p *partition, v committer.WindowWritten) {
+	dir, err := disk.FS(ck.Machine.Disk().Clone()).OpenRoot(directoryOf(p.key), false)
 	if err != nil {
 		return // the directory was renamed in the meantime
 	}
@@ -64,7 +72,7 @@ func (n *Node) keepsLowest(p *partition, v committer.WindowWritten) {
 		return
 	}
 	if has := slots.Slot[v.Slot].State.Ahead; !slices.Equal(has, p.model.Taken().Ahead[:v.Stored]) {
-		n.failPart(p, model.Violate("INV-13",
+		ck.failPart(p, model.Violate("INV-13",
 			"%d of %d acked-ahead offsets fit in a window: the lowest go up to %d, but the window has %d starting at %d (COM-36)",
 			v.Stored, v.Ahead, p.model.Taken().Ahead[v.Stored-1], len(has), first(has)))
 	}
