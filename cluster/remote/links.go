@@ -8,6 +8,7 @@ import (
 	"narad/cluster/fanout"
 	"narad/internal/base"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 )
 
 // Start positions for a new child.
@@ -191,9 +192,13 @@ type UnshippedError struct {
 	Silent   []string         // nodes that did not respond
 }
 
-func (e *UnshippedError) Error() string {
-	return fmt.Sprintf("a remote child may lack messages (lag %d, %d nodes with a backlog, %d silent): "+
-		"wait for it to catch up, or use force to abandon them", e.Lag, len(e.Backlog), len(e.Silent))
+func (e *UnshippedError) Error() string { return e.Unwrap().Error() }
+
+// Unwrap returns the text with its field marked, so that the CLI can name its own flag.
+func (e *UnshippedError) Unwrap() error {
+	return phrase.Errorf("a remote child may lack messages (lag %d, %d nodes with a backlog, "+
+		"%d silent): wait for it to catch up, or use {force} to abandon them",
+		e.Lag, len(e.Backlog), len(e.Silent))
 }
 
 // Shipped returns nil if a remote child has every message that the parent had accepted before the

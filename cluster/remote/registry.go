@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/internal/secretbox"
 )
 
@@ -32,7 +33,7 @@ type Edit struct {
 }
 
 func invalid(format string, args ...any) error {
-	return fmt.Errorf("%w remote: %s", metastore.ErrInvalid, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w remote: %w", metastore.ErrInvalid, phrase.Errorf(format, args...))
 }
 
 // Enabled reports whether this node may use remotes. If not, only reading and detaching work.
@@ -156,7 +157,7 @@ func (m *Remotes) edit(r *metastore.Remote, e Edit, by string) error {
 	// Connect only validates the URL and the certificates. It does not use the network.
 	conn, err := m.opts.Connector.Connect(r)
 	if err != nil {
-		return invalid("%v", err)
+		return fmt.Errorf("%w remote: %w", metastore.ErrInvalid, err)
 	}
 	conn.Close()
 
@@ -165,7 +166,7 @@ func (m *Remotes) edit(r *metastore.Remote, e Edit, by string) error {
 	}
 	if !bytes.Equal(before, binding(r)) {
 		// Otherwise any administrator could send the stored password to any host.
-		return invalid("changing url, username or ca_pem requires the password")
+		return invalid("changing {url}, {username} or {ca_pem} requires the password")
 	}
 	return nil
 }

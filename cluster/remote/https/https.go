@@ -12,7 +12,6 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"strconv"
@@ -22,6 +21,7 @@ import (
 
 	"narad/cluster/remote"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 )
 
 const (
@@ -63,7 +63,7 @@ func authorities(text string) (*x509.CertPool, error) {
 	if text == "" {
 		return nil, nil
 	}
-	bad := fmt.Errorf("ca_pem must contain only 1 to %d certificates and be at most %d bytes",
+	bad := phrase.Errorf("{ca_pem} must contain only 1 to %d certificates and be at most %d bytes",
 		maxCertificates, maxPEMBytes)
 	if len(text) > maxPEMBytes {
 		return nil, bad

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"narad/internal/phrase"
 )
 
 const maxURLBytes = 2048
@@ -37,7 +39,7 @@ func (p Policy) checkURL(text string) error {
 	u, err := url.Parse(text)
 	if err != nil || len(text) > maxURLBytes || u.Scheme != "https" || u.Hostname() == "" ||
 		u.User != nil || strings.ContainsAny(text, "?#") {
-		return fmt.Errorf("url must be https://host[:port][/path], in at most %d bytes", maxURLBytes)
+		return phrase.Errorf("{url} must be https://host[:port][/path], in at most %d bytes", maxURLBytes)
 	}
 	host, port := u.Hostname(), cmp.Or(u.Port(), "443")
 	matches := func(pattern string) bool { return hostMatches(host, pattern) }
