@@ -32,7 +32,7 @@ func TestPurgeCommand(t *testing.T) {
 		body, want string
 	}{
 		{503, `{"error":"no leader"}`, "may have been purged"},
-		{409, `{"error":"use force to abandon them","lag_messages":1}`, "--abandon"},
+		{409, `{"error":"use force","parts":[{"text":"use "},{"text":"force","field":"force"}]}`, "--abandon"},
 		{404, "404 page not found\n", "does not seem to be from Narad"},
 	} {
 		r := newRecorder(t, always(c.status, c.body))
