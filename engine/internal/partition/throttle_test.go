@@ -89,7 +89,8 @@ func TestUnopenedPartitionKeepsItsPlaces(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(engine.TopicSpec{Name: "t", Partitions: 2, Concurrency: 1, Visibility: time.Minute})
-		l.flood("", 4)
+		l.flood("", 2)
+		l.flood("", 2) // the other partition's turn
 		running := l.mustConsume("t")
 		l.close()
 		l.mustBoot()
