@@ -1,6 +1,7 @@
 package partition_test
 
 import (
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -437,14 +438,17 @@ func TestReceiptAndCountWithAnUnreadableLog(t *testing.T) {
 		}
 		l.sleep(time.Second)
 
-		failed := 0
-		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Op: sim.OpRead, Only: func(string) bool {
-			failed++
+		// The engine may probe the disk after a failed read, so count segments rather than reads.
+		failed := map[string]bool{}
+		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Op: sim.OpRead, Only: func(path string) bool {
+			if strings.HasSuffix(path, ".log") {
+				failed[path] = true
+			}
 			return true
 		}})
 		require.ErrorIs(t, l.deleteMessage(d), engine.ErrMessageGone)
 		require.Equal(t, engine.Counts{Visible: 40}, l.counts())
-		require.Equal(t, 1, failed)
+		require.Len(t, failed, 1)
 	})
 }
 
