@@ -83,12 +83,12 @@ func (c *Client) ForceDetach(ctx context.Context, parent, child string) error {
 
 // Pause stops copying to a child until [Client.Resume]. It requires an admin.
 func (c *Client) Pause(ctx context.Context, parent, child, reason string) error {
-	op := call{method: http.MethodPost, path: childPath(parent, child) + "/pause", want: http.StatusOK}
-	return c.change(ctx, op, map[string]string{"reason": reason}, nil)
+	_, err := c.Link(parent, child).Pause(ctx, reason)
+	return err
 }
 
 // Resume restarts copying to a paused child from where it left off. It requires an admin.
 func (c *Client) Resume(ctx context.Context, parent, child string) error {
-	op := call{method: http.MethodPost, path: childPath(parent, child) + "/resume", want: http.StatusOK}
-	return c.change(ctx, op, struct{}{}, nil)
+	_, err := c.Link(parent, child).Resume(ctx, false)
+	return err
 }
