@@ -54,7 +54,11 @@ func (c *Call) admitChange() error {
 	if c.b.queue.Stalled() { // a single node would wait for its disk without a timeout
 		return engine.ErrDiskStalled
 	}
-	if err := c.b.catchUp(); err != nil {
+	err := c.b.catchUp()
+	if errors.Is(err, metastore.ErrNoLeader) { // it also matches the less precise ErrUnavailable
+		return &Error{Code: CodeNoLeader, Text: err.Error(), Cause: err}
+	}
+	if err != nil {
 		return err
 	}
 	if err := c.bindCredential(); err != nil {
