@@ -284,7 +284,7 @@ func (f *file) read(b []byte, off int64, direct bool) (n int, err error) {
 	}
 	a.p.w.stats.BytesRead += int64(n)
 	if a.p.w.Logging() {
-		a.log("[%d,+%d) %d %v", off, len(b), n, outcome(err))
+		a.log(err != nil, "[%d,+%d) %d %v", off, len(b), n, outcome(err))
 	}
 	return n, err
 }
@@ -299,7 +299,7 @@ func (f *file) WriteAt(b []byte, off int64) (n int, err error) {
 	a.noteResult(err)
 	f.changed(OpWrite, err)
 	if a.p.w.Logging() {
-		a.log("[%d,+%d) %d %v", off, len(b), n, outcome(err))
+		a.log(err != nil, "[%d,+%d) %d %v", off, len(b), n, outcome(err))
 	}
 	if tr := a.p.w.options.Trace; tr != nil && tr.Write != nil && n > 0 {
 		tr.Write(Write{f.p.machine, disk.Ino(f.inner.ID().Inode), f.path, off, b[:n]})

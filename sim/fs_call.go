@@ -246,12 +246,12 @@ func (a *fsAccess) noteResult(err error) {
 	}
 }
 
-func (a *fsAccess) log(format string, args ...any) {
+func (a *fsAccess) log(failed bool, format string, args ...any) {
 	if !a.p.w.Logging() {
 		return
 	}
 	text := fmt.Sprintf(format, args...)
-	a.trace(text)
+	a.trace(failed, text)
 	a.p.w.Logf("%v %s %s", a.op, a.path, text)
 }
 
@@ -264,7 +264,7 @@ func (p *Process) do(op Op, to Target, path string, kind *fileKind, apply func()
 	}
 	if a.failing() {
 		if a.failsLate() && apply() == nil {
-			a.log("took effect, but fails")
+			a.log(true, "took effect, but fails")
 		}
 		if err := a.wait(pendingOp{}); err != nil {
 			return err
@@ -283,7 +283,7 @@ func (p *Process) do(op Op, to Target, path string, kind *fileKind, apply func()
 	}
 	a.noteResult(err)
 	if a.p.w.Logging() {
-		a.log("%v", outcome(err))
+		a.log(err != nil, "%v", outcome(err))
 	}
 	return err
 }
@@ -316,7 +316,7 @@ func (a *fsAccess) sync(inner interface{ Sync() error }) (err error) {
 		err = inner.Sync()
 	}
 	if a.p.w.Logging() {
-		a.log("%v", outcome(err))
+		a.log(err != nil, "%v", outcome(err))
 	}
 	return err
 }

@@ -78,6 +78,7 @@ type DiskCall struct {
 	Machine    string
 	Op         Op
 	Path       string
+	Failed     bool
 	Text       string // byte range and outcome
 }
 
@@ -163,12 +164,12 @@ func (w *World) traceChoice(n uint64, v uint32) {
 	}
 }
 
-func (a *fsAccess) trace(text string) {
+func (a *fsAccess) trace(failed bool, text string) {
 	w := a.p.w
 	if tr := w.options.Trace; tr != nil && tr.Disk != nil {
 		tr.Disk(DiskCall{
 			Start: env.Instant(a.start), End: env.Instant(w.now),
-			Task: Task{a.t}, Machine: a.p.name, Op: a.op, Path: a.path, Text: text,
+			Task: Task{a.t}, Machine: a.p.name, Op: a.op, Path: a.path, Failed: failed, Text: text,
 		})
 	}
 }

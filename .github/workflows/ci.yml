@@ -22,6 +22,12 @@ jobs:
           go-version: 1.26.x
           check-latest: true
       - run: .ci/run
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: failures
+          path: failures
+          if-no-files-found: ignore
 
   platforms:
     strategy:

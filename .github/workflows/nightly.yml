@@ -53,7 +53,9 @@ jobs:
         if: failure()
         with:
           name: log-${{ matrix.check }}
-          path: bin/release
+          path: |
+            bin/release
+            failures
 
   # The deepest enumerations take longer than the whole release check may.
   soak:

@@ -35,7 +35,7 @@ func TestTable(t *testing.T) {
 	c := campaign.Campaign{First: 1, Seeds: 3, Profile: workload.SparseProfile, Twice: true}
 	s := c.Run(func(workload.Result) {})
 	text := table(s, c)
-	for _, part := range []string{"seeds", "failures             0", "3 with equal trace hashes", "times real time", "process crashes", "redeliveries"} {
+	for _, part := range []string{"seeds", "3 with equal trace hashes", "times real time", "process crashes", "redeliveries"} {
 		require.Contains(t, text, part)
 	}
 }

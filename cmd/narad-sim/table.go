@@ -29,15 +29,14 @@ func table(s campaign.Summary, c campaign.Campaign) string {
 	if s.Extra > 0 {
 		row("", "%d of them were added to reach the goals", s.Extra)
 	}
-	row("failures", "%d%s", len(s.Failures), seeds(s.Failures))
 	if c.Twice {
 		row("run twice", "%d with equal trace hashes, %d diverged%s",
 			s.Seeds-len(s.Diverged), len(s.Diverged), seeds(s.Diverged))
 	}
 
 	row("simulated time", "%v in %v: %.0f times real time; %.0f times per core for runs under an hour",
-		s.Simulated.Round(time.Second), s.Real.Round(time.Millisecond),
-		s.Simulated.Seconds()/s.Real.Seconds(), s.ShortRatio())
+		s.Total.Simulated.Round(time.Second), s.Real.Round(time.Millisecond),
+		s.Total.Simulated.Seconds()/s.Real.Seconds(), s.ShortRatio())
 	row("speed", "%.0f seeds a minute, %d at a time; median run %v of simulated time",
 		float64(s.Seeds)/s.Real.Minutes(), workers(c), s.Median().Round(100*time.Millisecond))
 	row("scheduler", "%d steps, %.2f million a second, %d starvations",

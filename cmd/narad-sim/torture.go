@@ -100,11 +100,11 @@ func (f *tortureFlags) run() int {
 	}
 	work, err := os.MkdirTemp("", "narad-torture-")
 	if err != nil {
-		return cannotTorture(err)
+		return cannotRun(err)
 	}
 	if err := f.prepare(work); err != nil {
 		os.RemoveAll(work)
-		return cannotTorture(err)
+		return cannotRun(err)
 	}
 
 	bar := newProgress(f.config.Kills, "kills")
@@ -129,19 +129,13 @@ func (f *tortureFlags) run() int {
 	} else {
 		fmt.Printf("data kept in %s\n", f.config.Dir)
 		if err := f.saveHistory(r); err != nil {
-			cannotTorture(err) // the verdict stands without it
+			cannotRun(err) // the verdict stands without it
 		}
 	}
 	if reportErr != nil {
-		return cannotTorture(reportErr)
+		return cannotRun(reportErr)
 	}
 	return v.write(os.Stdout)
-}
-
-// cannotTorture is cannotRun for the torture command.
-func cannotTorture(err error) int {
-	fmt.Fprintln(os.Stderr, "narad-sim torture:", err)
-	return exitUsage
 }
 
 // chooseNetwork picks a way to partition the network. If it returns a command, the caller must run
@@ -225,8 +219,8 @@ func (f *tortureFlags) verdict(r *torture.Report, runErr error) (verdict, error)
 
 	v.what = english.Plural(r.Kills+r.Stops, "server run", "")
 	if f.config.Nodes > 1 {
-		v.what = fmt.Sprintf("%d kills, %d stops and %d network partitions on %d nodes",
-			r.Kills, r.Stops, r.Cuts, f.config.Nodes)
+		v.what = fmt.Sprintf("%s, %s and %s on %d nodes", english.Plural(r.Kills, "kill", ""),
+			english.Plural(r.Stops, "stop", ""), english.Plural(r.Cuts, "network partition", ""), f.config.Nodes)
 	}
 	fmt.Print(r.Table())
 	page := historyPage{Command: "torture", Figures: r.Table(), Verdict: r.Verdict}

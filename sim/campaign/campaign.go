@@ -45,7 +45,7 @@ const (
 	extensionRounds = 30
 )
 
-// Summary holds a campaign's totals. Real is wall-clock time; Simulated is summed over all runs.
+// Summary holds a campaign's totals. Real is wall-clock time.
 type Summary struct {
 	Seeds     int
 	Extra     int  // those of Seeds that were added to reach the goals
@@ -56,7 +56,6 @@ type Summary struct {
 	// Undecided holds the runs in which a linearizability check timed out. They have not passed.
 	Undecided []workload.Result
 	Real      time.Duration
-	Simulated time.Duration
 	Pairs     map[workload.Pair]int // cluster runs in which a feature met a fault
 	// Faults has, by Result.Workload, how often each of [workload.FaultNames] struck.
 	Faults              map[string]map[string]int
@@ -264,7 +263,6 @@ func timed(o workload.Options) workload.Result {
 
 func (s *Summary) add(r workload.Result) {
 	s.Seeds++
-	s.Simulated += r.Simulated
 	s.lengths = append(s.lengths, r.Simulated)
 	if r.Simulated < time.Hour {
 		s.shortSim += r.Simulated

@@ -5,4 +5,6 @@
 // saved as a [Case], which replays it. [Shrink] searches for a smaller case, and [ShrinkScenario]
 // for a shorter scenario file. Both use the [Fingerprint] of the error to tell whether a candidate
 // still has the same failure.
+//
+// This package is not a stable API.
 package campaign

@@ -427,7 +427,7 @@ func (h *history) firstWrite(message int) (w logWrite, found bool) {
 	w.stop = h.findStop(s.node, func(next stop) bool { return next.order > s.order })
 	for _, c := range h.Disk[i:] {
 		if c.Machine == s.node && c.Path == s.path && c.Op == sim.OpSync && c.Start >= w.End {
-			if strings.HasPrefix(c.Text, "ok") && (w.stop == nil || c.Order < w.stop.order) {
+			if !c.Failed && (w.stop == nil || c.Order < w.stop.order) {
 				w.synced = &c
 			}
 			break

@@ -58,7 +58,7 @@ func (r *Recording) unsynced(machine, lost string) string {
 	for _, c := range slices.Backward(r.Disk) {
 		switch {
 		case c.Machine != machine:
-		case c.Op == synced && c.Path == where && strings.HasPrefix(c.Text, "ok"):
+		case c.Op == synced && c.Path == where && !c.Failed:
 			return "" // a sync followed: the loss has another cause
 		case c.Path == path && changes(c.Op):
 			return fmt.Sprintf(" (last %s at %.6f by %s, with no completed sync of %s since)",

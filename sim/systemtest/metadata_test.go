@@ -228,8 +228,10 @@ func (r *run) changeBadly(int, func()) {
 		return client.TopicPatch{MaxDeliveries: new(3), DeadLetterTopic: &target}
 	}
 	patches := []client.TopicPatch{
-		{Partitions: new(1), Tracked: true}, // only a change with a retry setting is atomic
-		{VisibilityMs: new(int64(1234))},    // the topic is not tracked
+		{Partitions: new(1), Tracked: true},
+		{Partitions: new(1)},
+		{Schema: json.RawMessage("7")},
+		{VisibilityMs: new(int64(1234))}, // the topic is not tracked
 		{BackoffMs: make([]int64, metastore.MaxBackoffDelays+1)},
 		{BackoffMs: []int64{-1}},
 		{DedupWindowMs: new(int64(metastore.MaxDedupWindowMs + 1))},
