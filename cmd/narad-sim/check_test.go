@@ -21,7 +21,7 @@ const (
 `
 	lostMessage = `{"type":"produce","start":1,"end":2,"outcome":"ok","topic":"t","message":"<b>"}
 `
-	historyEnd = `{"type":"drained","start":7,"end":8,"outcome":"ok","topic":"t"}
+	historyEnd = `{"type":"drained","start":7,"end":2000000000,"outcome":"ok","topic":"t"}
 `
 )
 

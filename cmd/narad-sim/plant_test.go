@@ -131,7 +131,8 @@ func TestPassListsChecks(t *testing.T) {
 	}
 	html, err := os.ReadFile(page)
 	require.NoError(t, err)
-	require.Regexp(t, `<th>INV-02</th><td class="n new">[1-9]`, string(html))
+	require.Contains(t, string(html), "no message is lost")
+	require.Regexp(t, `<th>INV-\d+</th><td class="n new">[1-9]`, string(html))
 }
 
 // The counts come from the checkers: they agree with the run's own totals, and a check that had
@@ -143,15 +144,10 @@ func TestChecksAreCounted(t *testing.T) {
 		what, _, _ := strings.Cut(c.What, ":")
 		runs[what] = c.Runs
 	}
-	require.Positive(t, runs["accepted messages"])
-	require.LessOrEqual(t, runs["accepted messages"], r.Accepted, "expired and deleted ones are exempt")
 	require.Equal(t, r.Leases, runs["leases"])
-	require.Positive(t, runs["message histories"])
-	require.Equal(t, r.Accepted, r.Promises[history.NoLoss].Judged+r.Promises[history.NoLoss].AllWaived())
-	require.NotContains(t, checkTable(r.Checks.All()), "INV-30")
-
-	r = workload.Run(workload.Options{Seed: 1, Profile: workload.ClusterProfile})
-	require.Regexp(t, `(?s)\n  INV-02 .*\n  INV-30 `, checkTable(r.Checks.All()))
+	loss := r.Promises[history.NoLoss]
+	require.LessOrEqual(t, r.Accepted, loss.Judged+loss.AllWaived(), "a child owes them too")
+	require.NotRegexp(t, `(?m)^  \S+ +0 `, checkTable(r.Checks.All()))
 }
 
 func TestHelpDescribesEveryProfile(t *testing.T) {

@@ -50,6 +50,7 @@ type page struct {
 	Needed        *Needed
 	NeedText      string
 	Mutant, Patch string
+	Promises      string
 	Checks        []checkRow
 	Reproduce     string
 	PlanName      string // the file that Reproduce reads, "" when it needs none
@@ -120,6 +121,7 @@ func (r *Recording) HTML(w io.Writer) error {
 		p.Lead, p.Rest, _ = strings.Cut(f.Detail, "\n")
 		p.Topic = r.topicWords(f)
 	}
+	p.Promises = r.Result.Promises.String()
 	for c := range r.Result.Checks.All() {
 		p.Checks = append(p.Checks, checkRow{c.Rules, humanize.Comma(int64(c.Runs)), c.What})
 	}
