@@ -19,6 +19,12 @@ const (
 	briefRecovery = time.Second
 )
 
+// CalmAfter returns how long after a fault the waits for a topic are judged again, if its leases
+// have at most the given length and no clock was stepped.
+func CalmAfter(lease time.Duration) time.Duration {
+	return recovery + max(lease, unconfirmedLease) + lateAfter
+}
+
 // span is a stretch of time.
 type span struct{ from, to time.Duration }
 

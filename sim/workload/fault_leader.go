@@ -3,6 +3,8 @@ package workload
 import (
 	"slices"
 	"time"
+
+	"narad/engine/private"
 )
 
 // This file has the faults after which a Raft leader must find out by itself that it may not go on.
@@ -53,4 +55,47 @@ func (f *clusterRun) hangOthers(n *node, d time.Duration) {
 		other.m.CrashProcess()
 	}
 	f.during(stalledLeaderTime, end)
+}
+
+// leaveLeaderAlone inflicts one of those faults while a client keeps calling the leader. The traffic
+// seldom has open messages and a client there at the right moments.
+func (r *replicasRun) leaveLeaderAlone() {
+	if !r.w.Chance(1, 2) || !r.tryBeginScript("a leader is left alone") {
+		return
+	}
+	for range 3 {
+		_ = r.produceToFirst(r.anyNode()) // the history has the outcome
+	}
+	r.e.Sleep(time.Second) // until the leader has nothing left to commit
+	leader, _ := r.leader(r.firstGroup())
+	if leader == nil {
+		return
+	}
+	finishOne := func(at *node, wait time.Duration) {
+		c := at.newConsumer(0)
+		c.partition = 0
+		if got := c.take(1, 0, wait); len(got) > 0 {
+			c.settleBatch(got, private.OpAck)
+		}
+	}
+	r.judge.NoLostResponses, r.judge.NoFailover = false, false
+	r.withTraffic(func() {
+		if r.w.Chance(1, 2) {
+			r.clients.Go("nemesis", func() { r.freezeAlone(leader, 0) })
+			r.e.Sleep(time.Millisecond)
+			r.clients.Go("consumer", func() { finishOne(leader, time.Second) }) // once it thaws
+			r.e.Sleep(cutOffLeaderTime)
+			finishOne(r.other(leader), time.Second)
+		} else {
+			r.clients.Go("nemesis", func() { r.hangOthers(leader, 0) })
+			for _, pause := range []time.Duration{time.Second, stalledLeaderTime + 2*time.Second} {
+				r.e.Sleep(pause)
+				finishOne(leader, 0)
+			}
+		}
+		r.clients.Wait()
+	})
+	r.awaitReady()
+	r.awaitComplete()
+	r.drain()
 }

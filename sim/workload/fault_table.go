@@ -330,7 +330,8 @@ func damageFaults() []fault {
 				{steps: "flip-bit owner *.log --message a"},
 				{
 					steps: "produce t d --key j; sleep 4s; produce t e --key j; sleep 4s; " +
-						"flip-bit owner *.log --message d; flip-bit other *.log --message d",
+						"flip-bit n1 *.log --message d; flip-bit n2 *.log --message d; stop n3; " +
+						"consume t 30 --wait 2s; sleep 4s; consume t 30 --wait 2s; restart",
 					needs: threeCopies,
 				},
 				{steps: "stop owner; flip-bit owner *.log --message a; restart", needs: oneCopy},

@@ -120,6 +120,12 @@ func TestNoFalseAlarms(t *testing.T) {
 			consume t
 			nack a
 			drain kid`,
+		"a bad sector under the WAL's next write": `
+			nodes 3
+			topic t
+			produce t a --via n1
+			bad-sector n1 *.wal --message a
+			produce t b --via n1`,
 		"a leader that is cut off long after one of its links": `
 			nodes 3
 			topic t --replicas 3 --visibility 60s

@@ -428,7 +428,7 @@ func (p *player) finish() {
 		for n.m.Paused() {
 			p.e.Sleep(time.Second)
 		}
-		if n.needsRestart() || n.blackBox && n.faulted {
+		if n.needsRestart() || n.blackBox && n.faulted || p.hasSpoiledWAL(n) {
 			n.m.CrashProcess()
 		}
 	}
@@ -452,6 +452,10 @@ func (p *player) finish() {
 		}
 	}
 	for start := p.e.Now(); ; p.e.Sleep(20*time.Millisecond + p.e.Now().Sub(start)/4) {
+		for _, n := range p.nodesThat(p.hasSpoiledWAL) { // a dead letter may be the first write
+			n.m.CrashProcess()
+			p.start([]*node{n})
+		}
 		for _, spec := range p.plan.Topics {
 			st := &scenario.Step{Topic: spec.Name}
 			st.Partition = engine.AnyPartition
@@ -468,6 +472,15 @@ func (p *player) finish() {
 			p.fail("INV-02", "not everything was delivered and acked %v after the scenario: %s", 2*limit, why)
 		}
 	}
+}
+
+// hasSpoiledWAL reports whether a bad sector may have failed a write to n's WAL. Like any failed
+// write, that lasts until a restart (WAL-11).
+func (p *player) hasSpoiledWAL(n *node) bool {
+	_, hasFailed := n.openFaults[openFault{what: walFailed}]
+	return hasFailed && slices.ContainsFunc(p.damagedFiles, func(t damage) bool {
+		return t.node == n && t.word == "bad-sector"
+	})
 }
 
 // checkPurges checks that no topic has vanished by itself. The history records any vanished topic

@@ -225,6 +225,7 @@ func (r *replicasRun) finale() {
 	r.outlastDelay()
 	r.failOverWhilePaused()
 	r.failOverWhileWaiting()
+	r.leaveLeaderAlone()
 	r.loseMajority()
 	r.damageLeader()
 	r.damageRecentEntries()

@@ -147,6 +147,10 @@ func (r *replicasRun) damageEveryCopy() {
 		r.produceTo(neighbor)
 		r.e.Sleep(4 * time.Second) // so that each has its own frame, and has left the Raft log
 	}
+	if r.w.Chance(1, 3) {
+		r.damageRecordTwice()
+		return
+	}
 	finished := r.w.Chance(1, 3)
 	if finished {
 		r.drain()
@@ -159,14 +163,8 @@ func (r *replicasRun) damageEveryCopy() {
 	if wipes {
 		damaged = seats[:2]
 	}
-	// Two copies may also lose the same record, and must then get it from the third.
-	isShared := !finished && !wipes && r.w.Chance(1, 2)
 	for i, n := range damaged {
 		switch {
-		case isShared && i < 2:
-			r.flipFrameBeforeLast(n, first)
-		case isShared:
-			r.flipBit(n, neighbor, 3)
 		case finished:
 			r.flipLastRecord(n, neighbor)
 		case i == 0:
@@ -192,18 +190,32 @@ func (r *replicasRun) damageEveryCopy() {
 	r.drain()
 }
 
-// flipFrameBeforeLast leaves a gap in a node's copy, whatever the other nodes have there.
-func (r *replicasRun) flipFrameBeforeLast(n *node, key engine.Key) {
-	frames, err := framesOf(n.m.Disk(), key)
-	r.verify(err)
-	if len(frames) < 2 {
-		return
+// damageRecordTwice corrupts a record in two copies, which find that out while the third is away.
+// They must wait for it.
+func (r *replicasRun) damageRecordTwice() {
+	r.awaitVoters()
+	seats, key := r.firstSeats(), r.firstPartition()
+	for _, n := range seats[:2] {
+		frames, err := framesOf(n.m.Disk(), key)
+		if r.verify(err); len(frames) < 2 {
+			return
+		}
+		f := frames[len(frames)-2] // a gap, and not the end of the log
+		isOnThird := func(c *corruption) bool { return c.node == seats[2] && c.overlaps(key, f.base, f.end()) }
+		if slices.ContainsFunc(r.corrupt, isOnThird) {
+			return
+		}
+		r.flipBitIn(n, key, f).mayBeOnlyCopy = true
 	}
-	f := frames[len(frames)-2]
-	isNearEarlier := func(c *corruption) bool { return c.mayBeOnlyCopy && c.overlaps(key, f.base, f.end()) }
-	if !slices.ContainsFunc(r.corrupt, isNearEarlier) {
-		r.flipBitIn(n, key, f)
+	release := seats[2].keepDown()
+	seats[2].stopGracefully()
+	for end := r.e.Now().Add(8 * time.Second); r.e.Now() < end; r.e.Sleep(500 * time.Millisecond) {
+		r.sweep()
 	}
+	release()
+	r.awaitReady()
+	r.awaitComplete()
+	r.drain()
 }
 
 // flipLastRecord corrupts the last frame of a node's copy, whatever the other nodes have there.
