@@ -11,18 +11,14 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks replicated topics, and links between a parent and a child of which at least one
-// is replicated. The models cannot follow their partitions, so the checks use only what clients are
-// told:
+// This file checks what a history does not show of the runs with replicated topics:
 //
-//   - A message stays at its offset, with its timestamp, across failovers (REP-05).
-//   - A child gets the messages that it is owed, and none more often than its parent (REP-07).
-//   - A remote child, which is in another cluster, gets no refused message (REP-03), and no repeat
-//     without a failure (REP-04).
-//
-// Package history checks the promises that hold for every topic, such as that no message is lost.
+//   - A record keeps its partition and its timestamp across failovers, and can be replayed
+//     (REP-05).
+//   - A remote child, which is in another cluster, gets every message that it is owed (REP-07), no
+//     refused one (REP-03), and no repeat without a failure (REP-04).
 
-// Replicas checks where the messages of replicated topics and of their children are stored.
+// Replicas checks the records of replicated topics, and their remote children.
 type Replicas struct {
 	Now func() env.Instant
 	// Current returns the committed incarnation of a topic.
@@ -40,13 +36,10 @@ type Replicas struct {
 	NoLostResponses bool
 	NoFailover      bool
 
-	sent        []*sentCopy
-	records     map[place]stamped
-	order       []place     // the keys of records
-	lostAt      env.Instant // when a volume was last lost
-	renewedAt   env.Instant // see [Replicas.Renewed]
-	recoveredAt env.Instant // see [Replicas.Recovered]
-	reroutes    []rerouteTime
+	sent    []*sentCopy
+	records map[place]stamped
+	order   []place     // the keys of records
+	lostAt  env.Instant // when a volume was last lost
 	// ended holds the incarnations that were deleted or purged since the last recovery.
 	ended map[engine.Incarnation]bool
 }
@@ -55,10 +48,8 @@ type Replicas struct {
 type ReplicaChild struct {
 	Parent, Name string
 	Delay        time.Duration // of the link
-	// Asked is when the attach was first requested, and Attached when it was confirmed. Both are
-	// env.Forever until then.
-	Asked, Attached env.Instant
-	Remote          bool
+	Attached     env.Instant   // when the attach was confirmed; env.Forever until then
+	Remote       bool
 }
 
 // place is the position of a record. A dead letter's or a copy's has no incarnation.
@@ -83,27 +74,11 @@ type sentCopy struct {
 	copies         []sightings // by child
 }
 
-// records returns how often the attempts to produce m may have stored it.
-func (m *sentCopy) records() int {
-	if m.ID != "" && !m.NoDedup {
-		return 1
-	}
-	return max(m.attempts, 1)
-}
-
 // sightings is what consumers have seen of a message in one topic.
 type sightings struct {
-	places     []place
-	deliveries int
-	settled    bool // an ack may have succeeded
-	lost       bool // see restores.go
-}
-
-func (s *sightings) add(at place) {
-	s.deliveries++
-	if !slices.Contains(s.places, at) {
-		s.places = append(s.places, at)
-	}
+	delivered bool
+	settled   bool // an ack may have succeeded
+	lost      bool // see restores.go
 }
 
 // Next returns the number of the next message.
@@ -167,59 +142,21 @@ func (c *Replicas) placeOf(id int, d *engine.Delivery) place {
 	return at
 }
 
-// produced checks that a client has produced the message, and, if topic is a child, that the
-// message was owed to it.
-func (c *Replicas) produced(id int, payload []byte, topic string) error {
-	if id < 0 || id >= len(c.sent) || string(payload) != string(c.sent[id].Payload) {
-		return model.Violate("INV-01", "nobody produced %.40q", payload)
-	}
-	m := c.sent[id]
-	i := c.child(topic)
-	if i < 0 {
-		return nil
-	}
-	k := c.Children[i]
-	repeated := m.attempts > 1 || m.ID != "" || c.isSingle(m.Topic)
-	if k.Parent != m.Topic || (m.acceptedAt < k.Asked && !repeated && !k.Remote) {
-		return model.Violate("REP-07", "%s has message %d, which it was never owed", topic, model.MessageID(id))
-	}
-	return nil
-}
-
 // Delivered checks a delivery of message id.
 func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
-	if err := c.produced(id, d.Payload, d.Topic); err != nil {
-		return err
+	if id >= len(c.sent) {
+		return nil // the history reports it
 	}
-	m, at, child := c.sent[id], c.placeOf(id, d), c.child(d.Topic)
-	seen := &m.own
-	if child >= 0 {
-		seen = &m.copies[child]
-	}
-	deadLetter := child < 0 && d.Topic != m.Topic
-	if !deadLetter {
-		seen.add(at)
-	}
-	if c.isSingle(d.Topic) {
-		return nil // its offsets start again with each volume
-	}
-	if m.allSeen && !deadLetter && int(d.DeliveryCount) > seen.deliveries {
-		return model.Violate("REP-07", "delivery %d of message %d at %v has a count of %d",
-			seen.deliveries, model.MessageID(id), at, d.DeliveryCount)
-	}
-	if c.Redrives && child < 0 && m.Incarnation != c.Current(m.Topic) {
-		return nil // it may be in any incarnation
-	}
-	if err := c.checkRecord(id, at, d); err != nil {
-		return err
-	}
-
-	switch once := m.records() == 1; {
-	case deadLetter || c.Redrives || child >= 0: // see Repeated
-	case m.Partition.Pinned() && m.Partition.Index() != d.Partition:
-		return model.Violate("REP-05", "message %d was rerouted to %v", model.MessageID(id), at)
-	case once && len(seen.places) > 1:
-		return model.Violate("REP-05", "message %d is at all of %v", model.MessageID(id), seen.places)
+	m := c.sent[id]
+	inOwnTopic := d.Topic == m.Topic
+	m.own.delivered = m.own.delivered || inOwnTopic
+	switch {
+	case c.isSingle(d.Topic): // its offsets start again with each volume
+	case inOwnTopic && m.Partition.Pinned() && m.Partition.Index() != d.Partition && !c.Redrives:
+		return model.Violate("REP-05", "message %d was rerouted to partition %d",
+			model.MessageID(id), d.Partition)
+	default:
+		return c.checkRecord(id, c.placeOf(id, d), d)
 	}
 	return nil
 }
@@ -244,8 +181,8 @@ func (c *Replicas) checkRecord(id int, at place, d *engine.Delivery) error {
 // Shipped checks a message that has arrived at a remote child. Another cluster cannot recognize a
 // repeat, so a failure may cause one. A graceful handover must not.
 func (c *Replicas) Shipped(child string, id int, payload []byte) error {
-	if err := c.produced(id, payload, child); err != nil {
-		return err
+	if id >= len(c.sent) || string(payload) != string(c.sent[id].Payload) {
+		return model.Violate("INV-01", "nobody produced %.40q", payload)
 	}
 	m := c.sent[id]
 	if m.attempts == 0 {
@@ -256,57 +193,6 @@ func (c *Replicas) Shipped(child string, id int, payload []byte) error {
 		return model.Violate("REP-04", "the remote child got message %d again without any failure", model.MessageID(id))
 	}
 	seen.settled = true
-	return nil
-}
-
-// rerouteTime is when a dispatcher rerouted records of an incarnation.
-type rerouteTime struct {
-	topic       string
-	incarnation engine.Incarnation
-	at          env.Instant
-}
-
-// Rerouted records that a dispatcher is about to reroute some records of an incarnation.
-func (c *Replicas) Rerouted(topic string, id engine.Incarnation) {
-	c.reroutes = append(c.reroutes, rerouteTime{topic, id, c.Now()})
-}
-
-// mayHavePurgedCopies reports whether a reroute may have stored a message again in an incarnation
-// that has ended. Consumers then cannot tell how often the parent had it.
-func (c *Replicas) mayHavePurgedCopies(m *sentCopy) bool {
-	return slices.ContainsFunc(c.reroutes, func(r rerouteTime) bool {
-		return r.topic == m.Topic && r.at >= m.at && r.incarnation != c.Current(m.Topic)
-	})
-}
-
-func (c *Replicas) mayBeRerouted(m *sentCopy) bool {
-	return slices.ContainsFunc(c.reroutes, func(r rerouteTime) bool { return r.topic == m.Topic && r.at >= m.at })
-}
-
-// Repeated checks that no local child has a message more often than its parent. All must have been
-// consumed.
-func (c *Replicas) Repeated() error {
-	for id, m := range c.sent {
-		stored := m.records()
-		if c.isSingle(m.Topic) { // a dispatcher may reroute a message that was stored after all
-			stored = max(len(m.own.places), stored)
-			if m.Delay > 0 && stored <= m.attempts && c.mayBeRerouted(m) {
-				stored++ // by the clock of its partition's owner, one copy may not be due yet
-			}
-			if m.Incarnation != c.Current(m.Topic) {
-				if c.mayHavePurgedCopies(m) {
-					continue
-				}
-				stored++ // a provisional message is stored again in the successor of a purged topic
-			}
-		}
-		for i, k := range c.Children {
-			excused := c.mayBeLost(m, k.Parent, k.Name) || c.mayBeCopiedAgain(m, k)
-			if got := m.copies[i].places; len(got) > stored && !excused {
-				return model.Violate("REP-07", "message %d is at all of %v", model.MessageID(id), got)
-			}
-		}
-	}
 	return nil
 }
 
@@ -353,8 +239,7 @@ func (c *Replicas) Unshipped() string {
 		for i, k := range c.Children {
 			due := k.Remote && k.Parent == m.Topic && k.Attached <= m.at && c.owed(m)
 			if due && !m.copies[i].settled && !m.copies[i].lost && !c.mayBeLost(m, k.Parent, k.Name) {
-				return fmt.Sprintf("%s lacks message %d, which was sent at %v and delivered at %v",
-					k.Name, id, time.Duration(m.at), m.own.places)
+				return fmt.Sprintf("%s lacks message %d, which was sent at %v", k.Name, id, time.Duration(m.at))
 			}
 		}
 	}

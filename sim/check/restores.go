@@ -25,7 +25,7 @@ func (c *Replicas) sightingsOf(claim Claim) *sightings {
 		return nil
 	}
 	m := c.sent[claim.Message]
-	mayBeDead := claim.Topic == c.DeadLetters && m.own.deliveries > 0
+	mayBeDead := claim.Topic == c.DeadLetters && m.own.delivered
 	if claim.Topic == m.Topic || mayBeDead {
 		return &m.own
 	}
@@ -59,16 +59,6 @@ func (c *Replicas) LoseSince(topic string, since env.Instant) (lost []Claim) {
 
 func (c *Replicas) forgetRecords() { c.records, c.order = nil, nil }
 
-// Renewed records that a node has a new volume.
-func (c *Replicas) Renewed() { c.renewedAt = c.Now() }
-
-// mayBeCopiedAgain reports whether a restore may have given a child a second copy of a message
-// (docs/guides/children.md). One new volume repeats nothing if both ends are replicated.
-func (c *Replicas) mayBeCopiedAgain(m *sentCopy, k *ReplicaChild) bool {
-	hasSingleEnd := c.isSingle(k.Parent) || c.isSingle(k.Name)
-	return m.at <= c.recoveredAt || (hasSingleEnd && m.at <= c.renewedAt)
-}
-
 // IsAccepted reports whether the claim is to a message's own topic, and has had a 202.
 func (c *Replicas) IsAccepted(claim Claim) bool {
 	if c.sightingsOf(claim) == nil {
@@ -89,7 +79,6 @@ func (c *Replicas) Ended(id engine.Incarnation) {
 // Recovered records that the metadata was replaced by an older one. That may bring back an
 // incarnation that had ended, but not its messages.
 func (c *Replicas) Recovered() {
-	c.recoveredAt = c.Now()
 	revived := false
 	for _, m := range c.sent {
 		revived = revived || c.ended[c.Current(m.Topic)]

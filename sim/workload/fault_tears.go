@@ -71,6 +71,9 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 	return r.watch.listen(n, func(v engine.Event) {
 		n.recordEvent(v)
 		checker(v)
+		for _, p := range r.listening {
+			p.event(n, v)
+		}
 		if r.plan.FromFile {
 			n.noteReports(v)
 		}

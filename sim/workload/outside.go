@@ -9,7 +9,6 @@ import (
 	"narad/cluster/group"
 	clusternode "narad/cluster/node"
 	"narad/engine"
-	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/segment"
 	"narad/sim"
@@ -39,10 +38,6 @@ func (n *node) observe(o *clusternode.Options) {
 			r.watch.event(r, n.m, n.boots, v)
 			r.checkSaved(n, v)
 			return // the event holds a whole journal, which is too long for the log
-		case dispatch.Rerouted:
-			if f := r.cluster; f != nil && f.replicas != nil {
-				f.replicas.judge.Rerouted(v.To.Topic, v.To.Incarnation)
-			}
 		case event.Log:
 			if c, ok := v.Event.(segment.Compacting); ok {
 				r.verify(errOf(check.Rewritten(n.m.Disk(), directoryOf(v.Key), c)))

@@ -38,8 +38,11 @@ type part struct {
 	// reports wrongly, or returns "".
 	report func(at *node) string
 
-	// The hooks below steer and observe the clients. None may block.
+	// The hooks below steer and observe the run. None may block.
 
+	// event runs in a node's process for each event of its engine, after the node's own checks. A
+	// black box emits only the events that a server logs.
+	event func(at *node, v engine.Event)
 	// draft may change a message that a client is about to produce for the first time.
 	draft func(id int, m *engine.Message)
 	// producing runs in a node's process before each attempt to produce. So does responded, unless
@@ -105,6 +108,9 @@ func using(f feature) func(*run) bool { return func(r *run) bool { return r.uses
 
 func (r *run) addPart(p part) {
 	r.parts = append(r.parts, &p)
+	if p.event != nil {
+		r.listening = append(r.listening, &p)
+	}
 	if r.cluster != nil {
 		r.cluster.check.Observe(p.Observer)
 	}

@@ -160,7 +160,6 @@ func (r *replicasRun) judging() part {
 			}
 		},
 		pending:  r.judge.Unshipped,
-		verdict:  r.judge.Repeated,
 		Observer: check.Observer{Committed: r.checkNoGroups},
 	}
 }

@@ -35,7 +35,7 @@ func (r *replicasRun) drawTopics() {
 		}
 	}
 	link := func(k check.ReplicaChild) {
-		k.Asked, k.Attached = env.Forever, env.Forever
+		k.Attached = env.Forever
 		r.judge.Children = append(r.judge.Children, &k)
 	}
 
@@ -88,7 +88,6 @@ func (r *replicasRun) checkNoGroups(before, after *metastore.State) {
 
 // attach makes one attempt to link a child. It describes the failure, or returns "".
 func (r *replicasRun) attach(k *check.ReplicaChild) string {
-	k.Asked = min(k.Asked, r.e.Now())
 	r.recorders[0].attaching(k.Name)
 	n := r.anyNode()
 	err := n.try("attach", func(b *clusternode.Node) error {

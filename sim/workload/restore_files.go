@@ -45,7 +45,6 @@ func (r *restoreRun) snapshot(n *node) *snapshot {
 
 // noteLost tells the judge of the messages that were lost with volumes that have been replaced.
 func (r *restoreRun) noteLost(lost claims) {
-	r.judge.Renewed()
 	for c := range lost { // order-free: a set
 		r.judge.Lose(c)
 	}

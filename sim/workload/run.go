@@ -158,6 +158,7 @@ type run struct {
 	nodes     []*node
 	cluster   *clusterRun // nil in the workloads that only have single nodes
 	parts     []*part
+	listening []*part                        // those with an event hook
 	added     []engine.TopicSpec             // topics that parts have added to those of the plan
 	checkers  []*check.Node                  // of all volumes that ever existed
 	verdict   struct{ Checked, Unknown int } // the histories that porcupine decided, and did not
