@@ -223,7 +223,7 @@ docs: ## build the site into bin/_site/html and check its links; needs mdBook, w
 	PATH="$$PATH:$(CURDIR)/bin/mdbook/bin" go run ./docs/site -source '$(SOURCE_URL)'
 
 reference: ## regenerate the generated pages in docs from their sources
-	go test -run '^TestReferencePage' ./cmd/narad ./server ./server/config ./server/observe/metrics ./sim/check ./sim/scenario -update
+	go test -run '^TestReferencePage' ./cmd/narad ./server ./server/config ./server/observe/metrics ./sim/scenario -update
 
 release-check: ## run all that the gate only samples or skips (hours); it resumes, and ONLY=REGEXP selects checks
 	.ci/release '$(ONLY)'

@@ -10,6 +10,8 @@ import (
 // This file has the faults after which a Raft leader must find out by itself that it may not go on.
 // Each combines two ordinary faults, which chance would seldom bring together for long enough.
 
+func init() { faultTable = append(faultTable, leaderFaults()...) }
+
 func leaderFaults() []fault {
 	return []fault{
 		{

@@ -45,10 +45,10 @@ type fault struct {
 var faultTable []fault
 
 // init fills the table. An initializer would be an initialization cycle, because the faults that
-// cause other faults look them up in the table.
+// cause other faults look them up in the table. Any other file may append rows in its own init.
 func init() {
 	faultTable = slices.Concat(
-		processFaults(), networkFaults(), storageFaults(), damageFaults(), operatorFaults(), leaderFaults())
+		processFaults(), networkFaults(), storageFaults(), damageFaults(), operatorFaults(), faultTable)
 }
 
 func processFaults() []fault {

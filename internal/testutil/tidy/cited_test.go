@@ -156,22 +156,32 @@ func TestCited(t *testing.T) {
 }
 
 // TestInvariantsNameTheirChecker checks that some code raises every invariant that is not listed as
-// untested. A test in sim/check generates the page from the source.
+// untested.
 func TestInvariantsNameTheirChecker(t *testing.T) {
 	text, err := os.ReadFile("../../../docs/requirements.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../../../docs/internals/invariants.md")
-	if err != nil {
-		t.Fatal(err)
+	var source strings.Builder
+	for _, dir := range []string{"check", "history", "model", "workload"} {
+		paths, _ := filepath.Glob("../../../sim/" + dir + "/*.go") // the pattern is valid
+		for _, path := range paths {
+			if strings.HasSuffix(path, "_test.go") || filepath.Base(path) == "goals.go" {
+				continue
+			}
+			code, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			source.Write(code)
+		}
 	}
 	later := excused(string(text))
 	for _, r := range requirements(string(text)) {
 		if r.id == "INV-34" { // it says that no order is promised, which nothing can violate
 			continue
 		}
-		if r.area == "INV" && !later["INV"][r.n] && !strings.Contains(string(doc), "\n| "+r.id+" ") {
+		if r.area == "INV" && !later["INV"][r.n] && !strings.Contains(source.String(), strconv.Quote(r.id)) {
 			t.Errorf("no check in the simulator raises %s", r.id)
 		}
 	}
