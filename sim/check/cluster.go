@@ -6,12 +6,12 @@ import (
 	"strings"
 
 	"narad/cluster"
+	"narad/cluster/consume"
 	"narad/cluster/move"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/base"
 	"narad/internal/metastore"
-	"narad/internal/record"
 	"narad/sim"
 )
 
@@ -52,15 +52,12 @@ type Nodes struct {
 	moves        []metastore.Move // the moves in state
 	incarnations map[topicKey]*topicIncarnation
 	names        map[string]*nameShadow
-	homes        map[incKey]*home          // each partition, across its owners
-	origins      map[record.Origin][]*Copy // the copies of each WAL record
-	reroutes     map[attempt]bool          // the records that were rerouted to a partition
-	redirects    map[attempt]bool          // the records that went to their topic's successor
-	attempts     map[attempt]Cause         // what would permit a second copy
+	homes        map[incKey]*home // each partition, across its owners
+	reroutes     map[attempt]bool // the records that were rerouted to a partition
+	redirects    map[attempt]bool // the records that went to their topic's successor
 	leases       map[base.Nonce]*grant
 	newest       map[keyOfTopic]*Copy // per key, the stored message that was sent last
 	faults       []*fault
-	requesters   map[string]*requester
 	owedShare    map[string]bool // by member
 	// freezes holds, for each partition that a move has frozen, when it froze or when its source
 	// last heard from the target.
@@ -93,13 +90,10 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 		incarnations: map[topicKey]*topicIncarnation{},
 		names:        map[string]*nameShadow{},
 		homes:        map[incKey]*home{},
-		origins:      map[record.Origin][]*Copy{},
 		reroutes:     map[attempt]bool{},
 		redirects:    map[attempt]bool{},
-		attempts:     map[attempt]Cause{},
 		leases:       map[base.Nonce]*grant{},
 		newest:       map[keyOfTopic]*Copy{},
-		requesters:   map[string]*requester{},
 		owedShare:    map[string]bool{},
 		freezes:      map[metastore.PartitionEpoch]env.Instant{},
 		orphaned:     map[metastore.PartitionEpoch]env.Instant{},
@@ -120,8 +114,6 @@ type member struct {
 	heardAt   env.Instant     // when the last acknowledged heartbeat reached a leader
 	markDueAt env.Instant     // since when it should have been marked dead, or Forever
 	unsureAt  env.Instant     // when it last responded without a valid membership lease
-	// These hold, by task, the peer whose token registration or consume the task is serving.
-	registering, consuming map[int64]string
 }
 
 // Add registers n as the checker for a volume.
@@ -166,7 +158,9 @@ func (n *Node) ListenAbove() func(any) {
 			n.World.Logf("%T %+v", v, v)
 		}
 		n.seeForwarding(v)
-		n.tokens.seeRequester(v)
+		if v, is := v.(consume.Event); is {
+			n.tokens.reachAtRequester(v)
+		}
 		if v, is := v.(move.Reingesting); is {
 			n.reingests(v)
 		}

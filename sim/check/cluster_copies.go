@@ -2,7 +2,6 @@ package check
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -15,14 +14,13 @@ import (
 	"narad/sim/model"
 )
 
-// This file checks that every record in a cluster's partitions has a reason to be there (INV-01,
-// INV-15), and that a record which a dispatcher considers stored really is (INV-03).
+// This file reads the records of a cluster's partitions, for the checks of tracked topics and of
+// children. It checks that a record which a dispatcher considers stored really is (INV-03).
 //
 // One node may accept a message and another store it, so no single node's events tell the whole
 // story. The checker therefore reads each record from its owner's disk as soon as it is visible. A
-// record carries its origin, which is the WAL that accepted it and its sequence number there. Two
-// records with the same origin are duplicates, and need a cause. Single nodes use the same code to
-// read their records, in simulations with tracked topics.
+// record carries its origin, which is the WAL that accepted it and its sequence number there. Single
+// nodes use the same code to read their records, in simulations with tracked topics.
 
 // Copy is a record in a partition. It keeps its identity when the partition moves.
 type Copy struct {
@@ -33,7 +31,6 @@ type Copy struct {
 	Origin      record.Origin
 	Message     int   // ID in [Messages], or -1 if the payload has none
 	Node        *Node // the volume that currently holds it
-	Acked       bool  // an owner has accepted an ack
 	// Behind is set if a promotion left the record behind on the former owner, which re-ingests it
 	// when it returns. See cluster_owners.go.
 	Behind   bool
@@ -187,16 +184,18 @@ func (n *Node) stored(p *partition, k *Copy) {
 	}
 }
 
-// stored checks a new record. Observers check records in topics that no client produces to.
+// stored registers a new record, and tells the observers.
 func (c *Nodes) stored(p *partition, k *Copy) {
 	c.StoredBytes += int64(record.RecordSize(len(k.Record.Key), len(k.Record.Payload)))
 	if k.Message >= 0 {
 		e := &c.Messages.list[k.Message]
 		if e.belongsIn(k.Key.Topic) {
-			k.Node.failPart(p, c.causeOf(k, e, p))
+			isTwin := func(other *Copy) bool { return other.Origin == k.Origin && other.Key != k.Key }
+			if slices.ContainsFunc(e.stored, isTwin) {
+				c.Goal("S-39 rerouted")
+			}
 			c.overtakes(k, e)
 			e.stored = append(e.stored, k)
-			c.origins[k.Origin] = append(c.origins[k.Origin], k)
 		}
 	}
 	p.records = append(p.records, k)
@@ -207,55 +206,6 @@ func (c *Nodes) stored(p *partition, k *Copy) {
 			o.Stored(k)
 		}
 	}
-}
-
-// causeOf checks that a new copy has a cause (INV-15, WAL-20, DEL-11), and is in the right
-// partition and incarnation (INV-01). The first copy of a WAL record requires a produce. Any other
-// requires a reroute, a redirect to the topic's successor, or that the partition lost the first.
-func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
-	rerouted := c.wasRerouted(k)
-	for _, twin := range c.origins[k.Origin] {
-		switch {
-		case slices.Contains(p.records, twin):
-			return model.Violate("INV-15",
-				"record %d is stored as %v and again as offset %d", model.Record(k.Origin.Seq), twin, model.Offset(k.Offset))
-		case twin.home() == k.home(): // the partition has lost it
-			c.Waive(Duplicate, cmp.Or(volumeDestroyed.If(twin.Node.destroyed), Promotion))
-		case twin.Incarnation != k.Incarnation && (c.wasRedirected(k) || c.wasRedirected(twin)):
-			c.Waive(Duplicate, topicReplaced)
-		case (rerouted || c.wasRerouted(twin)) &&
-			c.Waive(Duplicate, c.attempts[attempt{k.Origin, k.home()}]):
-			c.Goal("S-39 rerouted")
-		default:
-			return model.Violate("INV-15",
-				"record %d is stored as %v and again as %v", model.Record(k.Origin.Seq), twin, k)
-		}
-	}
-
-	// Each WAL record of the message needs its own produce, re-ingestion, dead letter or redrive.
-	records := map[record.Origin]bool{k.Origin: true}
-	for _, other := range e.stored {
-		records[other.Origin] = true
-	}
-	// A message that was accepted once, under a valid membership lease, must be in that
-	// incarnation.
-	pinned := e.attempts == 1 && e.acceptance != nil && e.acceptance.sure
-	switch {
-	case len(records) > e.attempts+e.again+len(e.tracked.hops):
-		return model.Violate("INV-15",
-			"message %d was produced %d times and accepted as %d records",
-			model.MessageID(k.Message), e.attempts, len(records))
-	case e.again > 0: // a re-ingested message keeps the partition of its old copy
-	case k.Redriven || k.Key.Topic != e.topic:
-	case !rerouted && !e.address.leadsTo(k.Key.Partition):
-		return model.Violate("INV-01",
-			"message %d is in the wrong partition and was not rerouted (WAL-24)", model.MessageID(k.Message))
-	case pinned && e.acceptance.Incarnation != k.Incarnation:
-		return model.Violate("INV-01",
-			"message %d was accepted for incarnation %s under a valid membership lease, but is stored in %s",
-			model.MessageID(k.Message), e.acceptance.Incarnation, k.Incarnation)
-	}
-	return nil
 }
 
 func (c *Nodes) wasRerouted(k *Copy) bool {

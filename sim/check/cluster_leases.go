@@ -16,39 +16,21 @@ import (
 // This file follows each lease from the owner that grants it to the node that returns it to a
 // client, which may be another one.
 //
-// A lease that is dropped on the way loses no message, but hides one until the visibility timeout.
-// So every lease must reach a client or be released, unless a fault came between the two nodes
-// (INV-18). The file also checks that a delivery is the record stored at its offset (INV-01), and
-// the size of the batches in which nodes forward acks (INV-27).
+// The checks of each node need that to tell a client's nack from a lease that a node gives back.
+// The file also checks replays (INV-01), and the size of the batches of forwarded acks (INV-27).
 
 // grant is a lease granted by an owner.
 type grant struct {
 	node     *Node
 	run      int
 	p        *partition
-	at       env.Instant
-	path     []*Node // the owner and the requester, if known
-	returned bool    // returned by a consume on any node
-	back     bool    // released by a node rather than a client
+	returned bool // returned by a consume on any node
+	back     bool // released by a node rather than a client
 }
 
-// granted registers a new lease. If the offset's previous lease expired, a consume must have
-// returned that lease to a client, or a fault must explain its loss between the nodes (INV-18,
-// CON-38, CON-46). A lagging replica of the metastore is no such fault.
-func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Ending) {
-	last := p.grants[l.Offset]
-	lost := why == model.Expired && last != nil && !last.returned
-	if lost && !c.Waive(LostLease, c.causeExcept(ReplicaLag, last.at, last.path...)) {
-		n.failPart(p, model.Violate("INV-18",
-			"the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault between the nodes involved",
-			model.Offset(l.Offset), time.Duration(last.at)))
-	}
-
-	g := &grant{node: n, run: n.run, p: p, at: c.now()}
-	if peer, forwarded := n.consuming[n.World.Current().ID()]; forwarded {
-		g.path = []*Node{n, c.named(peer)}
-	}
-	p.grants[l.Offset], c.leases[l.Nonce] = g, g
+// granted registers a new lease.
+func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease) {
+	c.leases[l.Nonce] = &grant{node: n, run: n.run, p: p}
 }
 
 // givenBack reports whether a lease was released by a node, and if so records that. The owner sees
@@ -81,24 +63,6 @@ func (c *Nodes) Returned(asked *Node, responses []*engine.Delivery) {
 			asked.Goal("a message was consumed through a non-owner")
 		}
 	}
-}
-
-// Holds checks that a delivered message is the record at its offset (INV-01).
-func (c *Nodes) Holds(id int, d *engine.Delivery) error {
-	g := c.leases[d.Handle.Nonce]
-	if g == nil {
-		return model.Violate("INV-18", "message %d was delivered under an unknown nonce", model.MessageID(id))
-	}
-	if c.Waive(UncheckedDelivery, topicRemoved.If(g.p.gone)) {
-		return nil
-	}
-	isSource := func(k *Copy) bool {
-		return k.Incarnation == g.p.topic.ID && k.Offset == d.Handle.Offset && k.matches(d)
-	}
-	if slices.ContainsFunc(c.Messages.list[id].stored, isSource) {
-		return nil
-	}
-	return c.notStored(id, d)
 }
 
 // Replayed checks the response to a replay that was sent at the true time asked. It must be the

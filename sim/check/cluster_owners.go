@@ -248,8 +248,6 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 		p := n.parts[v.Key]
 		if p.flipped {
 			n.failPart(p, model.Violate("INV-30", "offset %d was acked after the handover", model.Offset(v.Offset)))
-		} else if v.Offset < int64(len(p.records)) {
-			p.records[v.Offset].Acked = true
 		}
 	case event.Log:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]

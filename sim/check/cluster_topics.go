@@ -29,9 +29,7 @@ type topicIncarnation struct {
 type nameShadow struct {
 	incarnations []*topicIncarnation
 	taken        env.Instant // when the name came into use; Forever while it is free
-	// announced is the latest incarnation returned by a create or purge.
-	announced *topicIncarnation
-	child     bool // it has had a parent
+	child        bool        // it has had a parent
 }
 
 func (c *Nodes) name(name string) *nameShadow {
@@ -103,17 +101,13 @@ func (n *Node) isGone(key topicKey) bool {
 	return s != nil && s.gone
 }
 
-// Announced records that a create or purge returned this incarnation. Messages sent from now on
-// must reach it.
+// Announced records that a create or purge returned this incarnation.
 func (c *Nodes) Announced(t metastore.Topic) {
-	s, l := c.name(t.Name), c.incarnations[topicKey{t.Name, t.ID}]
+	l := c.incarnations[topicKey{t.Name, t.ID}]
 	if l == nil {
 		c.World.Fail(model.Violate("AVL-01",
 			"a change to %s returned incarnation %s, which no quorum has committed", t.Name, t.ID))
 		return
-	}
-	if s.announced == nil || s.announced.createdIn < l.createdIn {
-		s.announced = l
 	}
 	c.Outdated(t.Name, l.createdIn-1)
 }

@@ -60,8 +60,9 @@ type Node struct {
 	name string
 	tick time.Duration // the committer's tick period, T
 
-	run         int // identifies the current run; events from earlier runs are ignored
-	cacheLosses int // power losses so far
+	run         int  // identifies the current run; events from earlier runs are ignored
+	cacheLosses int  // power losses so far
+	followed    bool // the current run's events reach the models; see ListenCoarse
 	serving     bool
 	closing     bool
 	latchedIn   int // the newest run in which the WAL or a directory sync failed; 0: none
@@ -134,7 +135,7 @@ func (n *Node) Ticks(bound time.Duration) {
 // Listen begins a new run and returns the listener for its engine.
 func (n *Node) Listen() func(engine.Event) {
 	n.run++
-	n.closing = false
+	n.followed, n.closing = true, false
 	for _, p := range n.order {
 		p.slots.failures = stateFailures{}
 		p.idling = false
@@ -170,10 +171,12 @@ func (n *Node) Listen() func(engine.Event) {
 	}
 }
 
-// ListenCoarse replaces Listen for a run whose engine emits too few events for the models to
-// follow. It keeps the checks that need only the disk.
-func (n *Node) ListenCoarse() func(engine.Event) {
+// ListenCoarse replaces Listen for a run that the models cannot follow. It keeps the checks that
+// need only the disk. If the engine emits every event, detailed adds the order of its waiters.
+func (n *Node) ListenCoarse(detailed bool) func(engine.Event) {
 	n.run++
+	n.followed = false
+	n.forgetWaiters()
 	run := n.run
 	n.durable.tail.latched = false
 	return func(v engine.Event) {
@@ -183,8 +186,19 @@ func (n *Node) ListenCoarse() func(engine.Event) {
 		if _, failed := v.(event.DirSyncFailed); failed {
 			n.latchedIn, n.namesLatchedIn = max(n.latchedIn, run), max(n.namesLatchedIn, run)
 		}
-		if run == n.run {
-			n.durable.seeCoarse(v)
+		if run != n.run {
+			return
+		}
+		n.durable.seeCoarse(v)
+		switch v := v.(type) {
+		case event.Token:
+			if detailed {
+				n.tokens.seeToken(v)
+			}
+		case event.WaiterJoined, event.WaiterLeft, event.WaiterServed, event.PumpPass, event.PumpPutBack, event.Leased:
+			if detailed {
+				n.waiters.see(v)
+			}
 		}
 	}
 }

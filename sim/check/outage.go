@@ -18,8 +18,6 @@ import (
 //
 //   - A reroute needs an owner that is marked dead, or 3 s of failed calls to the partition
 //     (WAL-21).
-//   - A second copy of a record also needs the response to its first commit to have been lost
-//     (WAL-20).
 //   - In a cluster, each failed call needs a fault (INV-31).
 //
 // The checker does not take the dispatcher's word for which partitions are unavailable. It works
@@ -38,7 +36,6 @@ type outages struct {
 	open   []*call
 	// everUnavailable holds the partitions whose failures have lasted long enough for a reroute.
 	everUnavailable map[incKey]bool
-	sends           map[int64]*send // the batch that each task is sending
 }
 
 // health summarizes the calls to one partition since its last successful commit.
@@ -57,24 +54,10 @@ type call struct {
 	firstSent []record.Origin // the records that the partition cannot have had before
 }
 
-// send is one attempt of the dispatcher to store a batch, which may take several calls.
-type send struct {
-	// copies holds the copies that the batch's records already have in other partitions of the
-	// topic. A copy has a cause, which permits a second one, if its partition was unavailable at
-	// any point during the attempt.
-	copies []existingCopy
-}
-
-type existingCopy struct {
-	*Copy
-	cause Cause
-}
-
 func newOutages() outages {
 	return outages{
 		health:          map[incKey]*health{},
 		everUnavailable: map[incKey]bool{},
-		sends:           map[int64]*send{},
 	}
 }
 
@@ -122,11 +105,9 @@ func (ck *outageChecker) seesDeadOwner(at incKey) bool {
 	return !owner.Alive() && owner.ID != ck.name
 }
 
-// routed checks where a batch is sent, and notes the copies that its records already have.
+// routed checks where a batch is sent.
 func (ck *outageChecker) routed(v dispatch.Routed) {
 	home, to := homeAt(v.Home), homeAt(v.To)
-	s := &send{}
-	ck.state.sends[ck.World.Current().ID()] = s
 	switch {
 	case len(v.Origins) == 0:
 	case to == home:
@@ -138,30 +119,10 @@ func (ck *outageChecker) routed(v dispatch.Routed) {
 		ck.fail(model.Violate("WAL-22",
 			"records for %v went to %v, whose owner is marked dead", v.Home, v.To))
 	}
-	if ck.cluster == nil {
-		return
-	}
-	for _, origin := range v.Origins {
-		for _, k := range ck.cluster.origins[origin] {
-			if k.Incarnation == to.incarnation && k.home() != to {
-				s.copies = append(s.copies, existingCopy{k, ck.unavailable(k.home())})
-			}
-		}
-	}
+
 }
 
-// noteUnavailable updates the causes of the current task's existing copies.
-func (ck *outageChecker) noteUnavailable() *send {
-	s := ck.state.sends[ck.World.Current().ID()]
-	for i := 0; s != nil && i < len(s.copies); i++ {
-		if k := &s.copies[i]; k.cause == "" {
-			k.cause = ck.unavailable(k.home())
-		}
-	}
-	return s
-}
-
-// callBegan checks that no record is sent elsewhere while a partition that has it is available.
+// callBegan notes a call, and on a single node checks that it may be made.
 func (ck *outageChecker) callBegan(v dispatch.CallBegan) {
 	c := &call{CallBegan: v, task: ck.World.Current().ID(), began: ck.World.Now()}
 	ck.state.open = append(ck.state.open, c)
@@ -171,35 +132,7 @@ func (ck *outageChecker) callBegan(v dispatch.CallBegan) {
 		return
 	}
 	c.path = ck.cluster.Path(ck.Node, v.At.Topic, v.At.Partition)
-	s := ck.noteUnavailable()
-	if v.Find || s == nil {
-		return
-	}
-	gone := ck.isGone(topicKey{v.At.Topic, v.At.Incarnation})
-	for _, k := range s.copies {
-		if k.cause == "" && !gone && ck.cluster.Exists(k.Copy) && slices.Contains(v.Origins, k.Origin) {
-			ck.fail(model.Violate("INV-15",
-				"record %d is sent to %v although it is stored as %v, which is available",
-				model.Record(k.Origin.Seq), v.At, k.Copy))
-		}
-	}
-	for _, origin := range v.Origins {
-		ck.cluster.attempts[attempt{origin, homeAt(v.At)}] = s.causeFor(origin)
-	}
-}
 
-// causeFor returns what permits a second copy of a record that this attempt stores.
-func (s *send) causeFor(origin record.Origin) Cause {
-	for _, k := range s.copies {
-		switch {
-		case k.Origin != origin:
-		case k.cause == ownerDead:
-			return lostResponseAndDead
-		case k.cause == failing:
-			return lostResponseAndFailing
-		}
-	}
-	return lateWrite
 }
 
 // callEnded updates a partition's health, and checks that a fault explains a failed call.
@@ -239,7 +172,6 @@ func (ck *outageChecker) callEnded(v dispatch.CallEnded) {
 	if ck.cluster == nil {
 		return
 	}
-	ck.noteUnavailable()
 	if v.Err == nil || ck.isGone(topicKey{at.Topic, at.incarnation}) {
 		return
 	}

@@ -28,7 +28,6 @@ type partition struct {
 	topic   metastore.Topic
 	refused bool // the engine could not serve it at the last attempt; it will retry soon
 	model   *model.Partition
-	grants  map[int64]*grant // the newest lease of each offset, in a cluster
 	slots   slotShadow
 	handed  orderShadow
 	ownership
@@ -85,7 +84,6 @@ func newPart(key engine.Key, t metastore.Topic) *partition {
 		key:         key,
 		topic:       t,
 		model:       model.NewPartition(time.Duration(t.VisibilityMs) * time.Millisecond),
-		grants:      map[int64]*grant{},
 		slots:       newSlotShadow(),
 		undelivered: map[int64]int64{},
 		stored:      newStorage(),
@@ -272,7 +270,7 @@ func (n *Node) leased(p *partition, v event.Leased) {
 	if v.Handout == event.HandoutScan {
 		n.waiters.takes(p, v.Lease.Offset, int64(v.Lease.Nonce))
 	} else {
-		n.waiters.waitersOf(v.Key.Topic, v.Incarnation).pumped = v.Key.Partition
+		n.waiters.see(v)
 		if p.freedByAck { // S-04: an ack took the partition from capped to uncapped
 			n.Goal("S-04")
 		}
@@ -280,7 +278,7 @@ func (n *Node) leased(p *partition, v event.Leased) {
 	}
 	p.freedByAck = false
 	if n.cluster != nil {
-		n.cluster.granted(n, p, v.Lease, why)
+		n.cluster.granted(n, p, v.Lease)
 	}
 }
 

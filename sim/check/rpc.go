@@ -9,15 +9,13 @@ import (
 )
 
 // This file wraps the handlers of the requests between nodes. That tells the other checks what no
-// event does: when a heartbeat reached the leader, and which peer a task is working for. Its one
-// check is that an owner does not deny having a partition (WAL-21).
+// event does: when a heartbeat reached the leader, and when a move's target was last heard. Its
+// one check is that an owner does not deny having a partition (WAL-21).
 
 // Serves wraps the RPC handlers of the node's new process, so that the checks see the actual
 // requests and responses.
 func (n *Node) Serves(member *cluster.Node) {
 	n.node = member
-	n.registering = map[int64]string{}
-	n.consuming = map[int64]string{}
 
 	calls := member.Calls()
 	for op := range wire.Op(255) {
@@ -28,10 +26,6 @@ func (n *Node) Serves(member *cluster.Node) {
 		switch op {
 		case wire.OpHeartbeat:
 			handler = n.checkHeartbeats(handler)
-		case wire.OpRegister:
-			handler = n.notePeer(n.registering, handler)
-		case wire.OpConsume:
-			handler = n.notePeer(n.consuming, handler)
 		case wire.OpCommit:
 			handler = n.checkCommits(handler)
 		case wire.OpManifest, wire.OpSeal, wire.OpChunk, wire.OpDigest:
@@ -55,16 +49,6 @@ func (n *Node) checkHeartbeats(serve rpc.Handler) rpc.Handler {
 			from.heardAt = max(from.heardAt, arrived)
 		}
 		return reply, err
-	}
-}
-
-// notePeer records in peers whose request a task is serving.
-func (n *Node) notePeer(peers map[int64]string, serve rpc.Handler) rpc.Handler {
-	return func(r *rpc.Request) (wire.Message, error) {
-		task := n.World.Current().ID()
-		peers[task] = r.Peer
-		defer delete(peers, task)
-		return serve(r)
 	}
 }
 

@@ -40,18 +40,16 @@ type waitShadow struct {
 	live   map[int32][]uint64 // requests and tokens by queue, in the order of joining
 	joined uint64             // the newest request that ever joined
 	// pass is the newest request that had joined when the current pass of the pump began.
-	pass     uint64
-	tried    map[int32]bool         // queues whose first request was put back in this pass
-	pumped   int32                  // the partition from which the pump took its last lease
-	joinedAt map[uint64]env.Instant // true time, by request; only in a cluster
+	pass   uint64
+	tried  map[int32]bool // queues whose first request was put back in this pass
+	pumped int32          // the partition from which the pump took its last lease
 	tokenShadow
 }
 
 func newWaitShadow() *waitShadow {
 	return &waitShadow{
-		live:     map[int32][]uint64{},
-		tried:    map[int32]bool{},
-		joinedAt: map[uint64]env.Instant{},
+		live:  map[int32][]uint64{},
+		tried: map[int32]bool{},
 	}
 }
 
@@ -80,8 +78,9 @@ func (ck *waiterChecker) see(v engine.Event) {
 		s := ck.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation)
 		s.live[v.Waiter.Partition] = append(s.live[v.Waiter.Partition], v.Waiter.Seq)
 		s.joined = v.Waiter.Seq
-		if ck.cluster != nil {
-			s.joinedAt[s.joined] = ck.World.Now()
+	case event.Leased:
+		if v.Handout != event.HandoutScan {
+			ck.waitersOf(v.Key.Topic, v.Incarnation).pumped = v.Key.Partition
 		}
 	case event.WaiterLeft:
 		ck.fail(ck.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).leave(v.Waiter))
@@ -182,7 +181,6 @@ func (n *Node) Quiet(monotonic env.Instant) {
 		n.Retried()
 	}
 	n.cadence.checkDescriptors()
-	n.tokens.checkTokensPresent(monotonic)
 	for _, p := range n.order {
 		n.waiters.orphans(p, int64(monotonic))
 		if n.Messages != nil && n.Messages.tracking {

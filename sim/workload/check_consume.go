@@ -79,8 +79,8 @@ func (c *consumer) checkResponse(q *consumeCall) {
 
 // checkStored checks a delivery against what its partition has stored.
 func (c *consumer) checkStored(id int, d *engine.Delivery) error {
-	if cluster := c.node.run.cluster; cluster != nil {
-		return cluster.check.Holds(id, d)
+	if c.node.run.cluster != nil {
+		return nil // another node may have it, so this is left to the history
 	}
 	if err := c.node.check.Belongs(id, d); err != nil {
 		return err

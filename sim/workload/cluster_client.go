@@ -148,7 +148,6 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	start := f.e.Now()
 	sure := n.member.MembershipValid()
 	knew := n.knows(topic, slices.ContainsFunc(messages, hasAttributes))
-	sending := n.check.Sending(topic)
 	rolls, before := f.rollTime(messages), n.rollsEnded
 	n.rollsBegun += rolls
 	confirmed := n.confirms()
@@ -158,7 +157,7 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	n.rollsEnded += rolls
 	took := f.e.Now().Sub(start)
 	if err == nil {
-		sending.Accepted(ids, sure && n.member.MembershipValid() && took < time.Second)
+		n.check.AcceptedBy(ids, sure && n.member.MembershipValid() && took < time.Second)
 		n.check.AcceptedAs(topic, ids)
 		f.orphaned = f.orphaned || 2*f.serving() <= len(f.present())
 	}

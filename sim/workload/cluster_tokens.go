@@ -98,6 +98,18 @@ func (f *clusterRun) sparseStream() {
 	f.servedWithin(50*time.Millisecond, faultFree, served)
 }
 
+// purgeWhileParked purges a topic while a consumer waits. Its node's tokens end with the
+// incarnation, so it must register new ones at once.
+func (f *clusterRun) purgeWhileParked() {
+	faultFree := f.stopFaults()
+	at := f.other(f.ownerOf(0))
+	_, served := f.parkAt(at, 0)
+	if f.purge(f.anyNode(), f.plan.Topics[0].Name) {
+		f.e.Sleep(f.plan.Cluster.Lag + 100*time.Millisecond)
+		f.servedWithin(50*time.Millisecond, faultFree, served)
+	}
+}
+
 // lostNotification drops notifications, and checks that the consumer is still served at the next
 // refresh (S-34). A node that owns a partition of the topic loses one notification, and recovers by
 // registering its token again. A gateway loses all of them, and recovers by polling the owners.

@@ -201,6 +201,30 @@ func (s *steadyRun) keepUp() {
 	if len(s.plan.Topics) > 1 && !s.plan.isSkewed() {
 		s.holdBack(s.pauseLink)
 	}
+	if s.w.Chance(1, 2) {
+		s.takeTurns()
+	}
+}
+
+// takeTurns gives the topic a concurrency, and a backlog of jobs that take a while. The limit must
+// hold across the nodes, and each place that is freed must be taken again (LIM-01, LIM-05).
+func (s *steadyRun) takeTurns() {
+	spec := s.plan.Topics[0]
+	limit := func(n int) {
+		s.insist("limit a topic", func(b *clusternode.Node) error {
+			return errOf(b.AlterTopic(spec.Name, engine.TopicPatch{Concurrency: &n}))
+		})
+	}
+	limit(1 + s.w.Choose(spec.Partitions))
+	s.e.Sleep(stepTimeout)
+	s.plan.Clients.Extend = 50
+	s.startConsumers()
+	for range 12 {
+		s.produce(1)
+		s.e.Sleep(pick(s.w, 0, 0, 0, 3*time.Second))
+	}
+	s.awaitDeliveries()
+	limit(0)
 }
 
 func (s *steadyRun) loadUntil(end env.Instant) {

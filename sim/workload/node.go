@@ -327,9 +327,10 @@ func (n *node) options(e *env.Env) engine.Options {
 		o.Metastore = n.store
 	}
 	if n.blackBox {
-		o.Listener = n.listen(n.check.ListenCoarse())
-		o.Coarse = true
-		o.Counters = &tally{}
+		o.Listener = n.listen(n.check.ListenCoarse(p.Detailed))
+		if !p.Detailed {
+			o.Coarse, o.Counters = true, &tally{}
+		}
 	} else {
 		o.Listener = n.listen(n.check.Listen())
 	}

@@ -104,6 +104,7 @@ type plan struct {
 	SpoilsIndex bool     // saved indexes are damaged then too; see fault_index.go
 	Interrupts  bool     // the process is killed just before syncs
 	FromFile    bool     // a scenario file takes the place of the clients and the nemesis
+	Detailed    bool     // a black box emits every event, unlike a server
 	Mounted     bool     // the directory of the first topic is a mount point
 	Clients     clientMix
 	Tracked     trackedPlan

@@ -92,6 +92,7 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	if base := profile.Base(); base == NodeProfile || p.Cluster != nil {
 		drawThrottling(seed, &p)
 	}
+	p.Detailed = p.Cluster != nil && derive(seed, "detailed", 2) == 0
 	return p
 }
 

@@ -39,6 +39,7 @@ var clusterScripts = []clusterScript{
 	{"sparse stream", (*clusterRun).sparseStream},
 	{"lost notification", (*clusterRun).lostNotification},
 	{"lost notification", (*clusterRun).lostNotification}, // listed twice because it has two outcomes
+	{"purge under a waiting consumer", (*clusterRun).purgeWhileParked},
 	{"leaving consumers", (*clusterRun).leavingConsumers},
 	{"provisional producer", (*clusterRun).provisionalProducer},
 	{"decommission with a backlog", (*clusterRun).leaverWithBacklog},
