@@ -227,6 +227,9 @@ func (q *Queue) receiveSQS(
 
 	err := c.err
 	if errors.Is(err, engine.ErrEmpty) {
+		if r.Cancelled() {
+			return nil, err // nobody reads this response
+		}
 		err = nil
 	}
 	if c.succeededSQS(err) {
