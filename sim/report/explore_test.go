@@ -76,7 +76,7 @@ func TestExplore(t *testing.T) {
 			continue
 		}
 		again := campaign.Fingerprint(planted(o).Err)
-		require.Equal(t, c.Without == Same, again == "INV-00: an ack was undone", "without call %d the run %s", c.Number, c.Without)
+		require.Equal(t, c.Without == Same, again == campaign.Fingerprint(r.Result.Err), "without call %d the run %s", c.Number, c.Without)
 	}
 	require.Contains(t, r.decisive(), "The decisive fault is the ")
 	var page bytes.Buffer
