@@ -323,7 +323,7 @@ func (c *checker) lossClaim(t *topic, m *message, p *Call) *claim {
 		message: m, from: p.Start, to: p.End,
 	}
 	if p.Topic == t.name {
-		claim.incarnation = p.Incarnation
+		claim.incarnation = cmp.Or(p.Successor, p.Incarnation)
 	}
 	if p.ID != "" { // the original may be older than p
 		claim.from = min(claim.from, m.sent)

@@ -122,9 +122,9 @@ const (
 	// Partition, Offset, Handle, Visibility, Count, FirstReceived, Batch. Its outcome is always OK.
 	Deliver Op = "deliver"
 	// Consume is what the deliveries do not show of a consume: Pinned, Partition, Visibility,
-	// Embedded. If it is OK, a consumer has waited from Start to End, and had no message before End.
-	// If it is Unknown, it may have taken leases that no client has got. Only a Complete history
-	// needs any.
+	// Embedded. If it is OK, a consumer has waited from Start to End, and had no message before
+	// End. If it is Unknown, it may have taken leases that no client has got. Only a Complete
+	// history needs any.
 	Consume Op = "consume"
 
 	// These act on a lease, and get Gone once it has ended: Handle.
@@ -219,6 +219,10 @@ type Call struct {
 	// Incarnation is the ID that the topic had for a Produce or a Deliver, or that a Purge has
 	// ended. It is optional, and narrows what a purge excuses.
 	Incarnation string `json:"incarnation,omitempty"`
+	// Successor is the topic's ID at the Start of a Produce, if the purge or deletion of
+	// Incarnation had been confirmed by then. The message is provisional, and so is owed to that
+	// topic.
+	Successor string `json:"successor,omitempty"`
 }
 
 // FaultKind is the kind of a [Fault].

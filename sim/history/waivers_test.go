@@ -91,3 +91,11 @@ func TestRepeatMayStandForItsLostOriginal(t *testing.T) {
 	require.NotEmpty(t, violations(repeated+bThenA))
 	require.Empty(t, violations(repeated+"3 corrupt lost=a; "+bThenA))
 }
+
+func TestConfirmedPurgeDoesNotExcuseALaterProduce(t *testing.T) {
+	for successor, lost := range map[string]int{"": 0, "new": 1} {
+		h := story(t, 3, []Topic{topicOf(Plain, 1)}, "0 purge until=60; 40 produce a; 90 drained")
+		h.Calls[0].Incarnation, h.Calls[1].Incarnation, h.Calls[1].Successor = "old", "old", successor
+		require.Len(t, Check(h).Violations, lost)
+	}
+}

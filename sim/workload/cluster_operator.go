@@ -134,7 +134,11 @@ func (f *clusterRun) change(
 	var err error
 	asked := f.e.Now()
 	version := f.quorum.State().Sequence()
+	finished := n.history.ending(name)
 	got := n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { t, err = do(n.member) })
+	if got == responded && err == nil && op != model.TopicCreate {
+		finished()
+	}
 	out := model.TopicOutput{ID: string(t.ID)}
 	ret := int64(f.e.Now())
 

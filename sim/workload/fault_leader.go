@@ -59,8 +59,8 @@ func (f *clusterRun) hangOthers(n *node, d time.Duration) {
 	f.during(stalledLeaderTime, end)
 }
 
-// leaveLeaderAlone inflicts one of those faults while a client keeps calling the leader. The traffic
-// seldom has open messages and a client there at the right moments.
+// leaveLeaderAlone inflicts one of those faults while a client keeps calling the leader. The
+// traffic seldom has open messages and a client there at the right moments.
 func (r *replicasRun) leaveLeaderAlone() {
 	if !r.w.Chance(1, 2) || !r.tryBeginScript("a leader is left alone") {
 		return

@@ -52,6 +52,8 @@ type settingsLog struct {
 	// attaches has, by child, when its attach was first requested. That fixes the child's first
 	// message, perhaps long before the metadata changes.
 	attaches map[string]time.Duration
+	// finished has the incarnations whose purge or deletion has been confirmed to a client.
+	finished map[engine.Incarnation]bool
 }
 
 // metadataChange is the position of an edit in History.Topics, or of a purge in History.Calls.
@@ -74,6 +76,7 @@ func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
 		h.CrashWindow, h.PowerLossWindow = r.plan.Tick, r.plan.Tick+r.plan.Interval
 		h.Compresses = r.plan.Codec != engine.CodecNone
 		h.current, h.revivals = map[string]history.Topic{}, map[engine.Incarnation]int{}
+		h.finished = map[engine.Incarnation]bool{}
 		h.seen, h.attaches = map[engine.Incarnation]bool{}, map[string]time.Duration{}
 		r.recorders = append(r.recorders, h)
 	}
@@ -265,6 +268,12 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 		v.DedupWindow = time.Duration(t.DedupWindowMs) * ms
 	}
 	return v
+}
+
+// ending is called before a request to purge or delete a topic. Call finished if that succeeds.
+func (h *recorder) ending(topic string) (finished func()) {
+	t, _ := h.metadata().Topic(topic)
+	return func() { h.finished[t.ID] = t.ID != "" && !h.run.plan.hasRestores() }
 }
 
 // attaching is called before each request to attach a child.

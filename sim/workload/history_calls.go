@@ -172,6 +172,9 @@ func (q recordedQueue) produce(topic string, messages []engine.Message, do func(
 			Content: digest(m.Payload), Headers: headersDigest(m.Headers, m.Attributes), Delay: m.Delay,
 			Batch: batch, Incarnation: h.incarnation(m.Incarnation), Bytes: messageBytes(m),
 		}
+		if t, _ := h.state.Topic(topic); h.finished[served] && m.Incarnation == "" {
+			c.Successor = h.incarnation(t.ID)
+		}
 		if !m.NoDedup {
 			c.ID = m.ID
 		}

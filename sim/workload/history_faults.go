@@ -248,9 +248,9 @@ func (n *node) recordEvent(v engine.Event) {
 			h.add(history.Promotion, n.name, 0, []history.Partition{partitionOf(v.Key)})
 		}
 	case event.DiskFull:
-		// A single node that is only low on space refuses produces, but still stores acks and leases,
-		// and any write that fails is recorded as an incident. A cluster member also refuses its
-		// peers' requests, which is a stall.
+		// A single node that is only low on space refuses produces, but still stores acks and
+		// leases, and any write that fails is recorded as an incident. A cluster member also
+		// refuses its peers' requests, which is a stall.
 		kind := history.Outage
 		if n.run.cluster != nil {
 			kind = history.Stall

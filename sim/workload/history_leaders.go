@@ -184,7 +184,8 @@ func (h *recorder) watchCommits(topic string, partition int32) (acked func()) {
 		case index > w.index || w.stuckSince == 0:
 			*w = commitWatch{index: index, stuckSince: h.now()}
 		case w.overdueAt == 0 && began > w.stuckSince+stalledLeaderTime:
-			// A task that is held back may propose the ack, or notice that it is stuck, that much later.
+			// A task that is held back may propose the ack, or notice that it is stuck, that much
+			// later.
 			if began > w.stuckSince+stalledLeaderTime+min(n.stalledSince(w.stuckSince), stalledLeaderTime) {
 				w.overdueAt = began
 			}

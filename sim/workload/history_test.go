@@ -34,7 +34,8 @@ func TestRunsJudgeWhatTheyUsedTo(t *testing.T) {
 	} {
 		t.Run(string(tc.profile), func(t *testing.T) {
 			t.Parallel()
-			// Each seed has the same weight, because a few have a thousand times the calls of others.
+			// Each seed has the same weight, because a few have a thousand times the calls of
+			// others.
 			judged, tested := make([]int, len(tc.atLeast)), make([]int, len(tc.atLeast))
 			runs := make([]int, len(tc.atLeast))
 			for seed := uint64(1); seed <= tc.seeds; seed++ {
@@ -81,7 +82,8 @@ func TestHarmlessFaultsWaiveNothing(t *testing.T) {
 	}
 }
 
-// A damaged message is excused only once the damage is reported, which its node may never get to do.
+// A damaged message is excused only once the damage is reported, which its node may never get to
+// do.
 func TestDamageThatLeavesItsNodeIsExcused(t *testing.T) {
 	for _, step := range []string{"move t other:t/0", "lose-disk owner:t"} {
 		s, err := scenario.Parse("", "nodes 3\ntopic t\nproduce t a\nconsume t --wait 2s\n"+

@@ -332,7 +332,8 @@ func (p *player) noteReplicaDamage(t damage, group int) {
 	n.recordLoss(history.Corrupt, nil, noPartitions) // it may make the node give up its groups
 }
 
-// records returns the messages in the frames that t hits, if it corrupts a partition's log in place.
+// records returns the messages in the frames that t hits, if it corrupts a partition's log in
+// place.
 func (t damage) records() []int {
 	if !isPartitionLog(t.path) || !slices.Contains([]string{"flip-bit", "bad-sector", "zero-sector"}, t.word) {
 		return nil
