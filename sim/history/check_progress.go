@@ -22,6 +22,10 @@ const (
 	ServedWithin = 600 * time.Millisecond
 	// refusesFor is how long a topic with room may go on refusing (LIM-10).
 	refusesFor = sizeLag
+	// copiedWithin is how long a child may take to get its copy (FAN-08), and linkStartsWithin how
+	// long after an attach or an edit of its parent it may take to begin.
+	copiedWithin     = time.Second
+	linkStartsWithin = 5 * time.Second
 	// maxCandidates bounds the due messages that one wait is compared with, since a backlog that a
 	// limit holds back would make the rule quadratic.
 	maxCandidates = 64
@@ -52,7 +56,7 @@ func (c *checker) checkProgress() {
 		own := shared.of(t, purges[t])
 		c.checkRefusals(t, produces[t], own, purges[t])
 		if len(t.consumes) > 0 {
-			c.checkWaits(t, copies[t], own, purges[t])
+			c.checkWaits(t, copies[t], own, purges)
 		}
 	}
 }
@@ -143,6 +147,7 @@ type waitChecker struct {
 	topic  *topic
 	own    troubles
 	unseen spans
+	purges map[*topic][]*Call
 	leases []*lease // by the End of their deliveries
 
 	// At the current stall, these have the leases that may be live, the offers that are open, and
@@ -157,8 +162,10 @@ type liveLease struct {
 	until time.Duration
 }
 
-func (c *checker) checkWaits(t *topic, copies []*storedCopy, own troubles, purges []*Call) {
-	w := &waitChecker{checker: c, topic: t, own: own, unseen: c.unseenLeases(t, own), highest: map[int]int64{}}
+func (c *checker) checkWaits(t *topic, copies []*storedCopy, own troubles, purges map[*topic][]*Call) {
+	w := &waitChecker{
+		checker: c, topic: t, own: own, unseen: c.unseenLeases(t, own), purges: purges, highest: map[int]int64{},
+	}
 	for _, k := range copies {
 		w.leases = append(w.leases, k.leases...)
 	}
@@ -168,7 +175,7 @@ func (c *checker) checkWaits(t *topic, copies []*storedCopy, own troubles, purge
 		return
 	}
 
-	offers, leases := w.offers(copies, purges), w.leases
+	offers, leases := w.offers(copies), w.leases
 	for _, s := range stalls {
 		for ; len(leases) > 0 && leases[0].delivery.End < s.at; leases = leases[1:] {
 			l, d := leases[0], leases[0].delivery
@@ -278,11 +285,11 @@ func (w *waitChecker) limitsAllow(v *Topic, d *Call) bool {
 }
 
 // offers returns those that have lasted long enough to be late, by their beginnings.
-func (w *waitChecker) offers(copies []*storedCopy, purges []*Call) (all []offer) {
+func (w *waitChecker) offers(copies []*storedCopy) (all []offer) {
 	turns := turnsOfKeys(copies)
 	backoff := w.topic.longestBackoff()
 	for _, k := range copies {
-		from, timer := w.arrival(k, purges)
+		from, timer := w.arrival(k)
 		if len(k.message.actions) > 0 {
 			continue
 		}
@@ -304,12 +311,23 @@ func (w *waitChecker) offers(copies []*storedCopy, purges []*Call) (all []offer)
 }
 
 // arrival returns when k was certainly due for the first time, or Never, and its delay.
-func (w *waitChecker) arrival(k *storedCopy, purges []*Call) (due, delay time.Duration) {
+func (w *waitChecker) arrival(k *storedCopy) (due, delay time.Duration) {
 	m, delivered := k.message, k.first().End
-	produces := k.directProduces()
+	produces, purges := k.directProduces(), w.purges[k.topic]
+	var lag time.Duration
+	if parent := w.steadyParentOf(k); produces == nil && parent != nil {
+		produces, purges = m.produces, slices.Concat(purges, w.purges[parent])
+		// A copy's timers begin at its commit to the parent, by a clock that may have been ahead.
+		lag = k.topic.during(delivered, delivered)[0].ParentDelay
+		if lag > 0 || w.own.clockSteps > recovery {
+			lag += w.own.clockSteps
+		}
+		lag += copiedWithin
+	}
 	due = beginning
 	for _, p := range produces {
-		due, delay = max(due, p.latestEffect()+p.Delay+drift(p.Delay)), max(delay, p.Delay)
+		wait := min(p.Delay+lag, Never)
+		due, delay = max(due, p.latestEffect()+wait+drift(wait)), max(delay, wait)
 	}
 	isSecond := func(other *storedCopy) bool { return other != k && other.topic == k.topic }
 	mayBeProvisional := func(purge *Call) bool { return purge.latestEffect() >= m.sent && purge.Start <= delivered }
@@ -317,6 +335,19 @@ func (w *waitChecker) arrival(k *storedCopy, purges []*Call) (due, delay time.Du
 		return Never, delay
 	}
 	return min(due, Never), delay
+}
+
+// steadyParentOf returns the parent from which k was copied, if neither the link nor that parent's
+// settings were new while k was on its way. Otherwise it returns nil.
+func (w *waitChecker) steadyParentOf(k *storedCopy) *topic {
+	parent, _, isOnlyLink := w.linkOf(k.topic)
+	since := k.message.sent - linkStartsWithin
+	if !isOnlyLink || k.topic.attachedTo(parent) > since || len(parent.during(since, k.first().End)) > 1 ||
+		slices.Contains(parent.letters, k.topic) ||
+		slices.ContainsFunc(k.message.produces, func(p *Call) bool { return p.Topic != parent.name }) {
+		return nil
+	}
+	return parent
 }
 
 // turnsOfKeys returns, for the copies of ordered keys, when all earlier ones had certainly left.

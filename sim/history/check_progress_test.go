@@ -145,3 +145,13 @@ func TestProvisionalMessageInTopicThatBecomesTracked(t *testing.T) {
 	judgeAll(t, 3, []Topic{tracked, plain, again}, situation{"", bare})
 	judgeAll(t, 3, []Topic{tracked}, situation{"RTY-04", bare})
 }
+
+// FAN-08
+func TestChildGetsItsCopyInTime(t *testing.T) {
+	parent, child := topicOf(Tracked, 1), topicOf(Tracked, 1)
+	child.Name, child.Parent, child.ParentDelay = "kid", "t", 3*time.Second
+	const sent, late = "10 produce a delay=4; ", "; 90 deliver a topic=kid"
+	judgeWith(t, Header{Nodes: 1, Complete: true}, []Topic{parent, child},
+		situation{"", sent + "10 consume topic=kid until=18.9" + late},
+		situation{"INV-22", sent + "10 consume topic=kid until=19.1" + late})
+}

@@ -259,6 +259,7 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 	}
 	if link, found := s.Link(v.Parent, t.Name); found {
 		v.ParentDelay, v.AttachStart = time.Duration(link.DelayMs)*ms, h.attaches[t.Name]
+		v.Paused = v.Paused || link.Pause != metastore.Pause{}
 	}
 	// A topic that runs out of room for IDs may deliver a duplicate within the window. The history
 	// cannot tell when that happens, so it is given the window only if there is room for every
