@@ -115,10 +115,11 @@ func (t Tally) Searched() (sum int) {
 	return sum
 }
 
-// Waived describes each promise that was waived, and why, without numbers.
+// Waived describes each promise that was waived, and why, without numbers. It leaves out
+// [Progress] unless work was really held up, because every fault and every edit waives that.
 func (t Tally) Waived() (lines []string) {
 	for p, c := range t {
-		if len(c.Waived) > 0 {
+		if len(c.Waived) > 0 && (Promise(p) != Progress || len(c.Happened) > 0) {
 			lines = append(lines, fmt.Sprintf("%v (%s)", Promise(p), strings.Join(c.Causes(), "; ")))
 		}
 	}
