@@ -19,8 +19,8 @@ import (
 //
 // One node may accept a message and another store it, so no single node's events tell the whole
 // story. The checker therefore reads each record from its owner's disk as soon as it is visible. A
-// record carries its origin, which is the WAL that accepted it and its sequence number there. Single
-// nodes use the same code to read their records, in simulations with tracked topics.
+// record carries its origin, which is the WAL that accepted it and its sequence number there.
+// Single nodes use the same code to read their records, in simulations with tracked topics.
 
 // Copy is a record in a partition. It keeps its identity when the partition moves.
 type Copy struct {

@@ -45,7 +45,7 @@ func TestCoarseClaimsNeedASync(t *testing.T) {
 	} {
 		claim := func(before func(*disk.Disk)) error {
 			return watched(t, func(_ *sim.World, n *Node, _ func(...engine.Event)) {
-				d, listen := n.Machine.Disk(), n.ListenCoarse()
+				d, listen := n.Machine.Disk(), n.ListenCoarse(false)
 				writeUnsynced(t, d, topicsPath+"/t/incarnation")
 				writeUnsynced(t, d, tc.file)
 				before(d)
@@ -59,7 +59,7 @@ func TestCoarseClaimsNeedASync(t *testing.T) {
 	}
 	notices(t, "INV-02", func(_ *sim.World, n *Node, _ func(...engine.Event)) {
 		makeDirs(n.Machine.Disk(), topicsPath)
-		n.ListenCoarse()(event.Opened{})
+		n.ListenCoarse(false)(event.Opened{})
 	})
 }
 

@@ -26,7 +26,7 @@ func TestLatchExcusesOneCoarseRun(t *testing.T) {
 		return watched(t, func(_ *sim.World, used *Node, _ func(...engine.Event)) {
 			n := New(used.Config)
 			for _, events := range runs {
-				listen := n.ListenCoarse()
+				listen := n.ListenCoarse(false)
 				for _, v := range events {
 					listen(v)
 				}

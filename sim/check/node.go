@@ -307,8 +307,8 @@ func (n *Node) Paused(until env.Instant) {
 	}
 }
 
-// HoldsTask records that the simulator keeps a task waiting at a point until the given true time. Any
-// other work may have to wait for that task, so this is a fault during which no deadline applies.
+// HoldsTask records that the simulator keeps a task waiting at a point until the given true time.
+// Any other work may have to wait for that task, so no deadline applies meanwhile.
 func (n *Node) HoldsTask(until env.Instant) {
 	n.heldUntil = max(n.heldUntil, until)
 	n.Goal("a task was held at a point")

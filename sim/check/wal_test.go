@@ -95,7 +95,7 @@ func TestStopWithCoarseEvents(t *testing.T) {
 			_, err = file.WriteAt([]byte("refused"), 0)
 			require.NoError(t, err)
 			for _, events := range runs {
-				listen := n.ListenCoarse()
+				listen := n.ListenCoarse(false)
 				for _, v := range events {
 					listen(v)
 				}

@@ -136,6 +136,7 @@ const (
 )
 
 // INV-02
+// DEL-16, RET-07, FAIL-35
 func TestLoss(t *testing.T) {
 	oneNode(t, topicOf(Plain, 1),
 		situation{"", acked2 + "9 drained"},
@@ -284,6 +285,7 @@ func TestLeases(t *testing.T) {
 }
 
 // INV-06, SQS-16
+// FAIL-07
 func TestEndedLeases(t *testing.T) {
 	oneNode(t, topicOf(Plain, 1),
 		situation{"INV-06", acked2 + "3 ack a"},

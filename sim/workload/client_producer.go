@@ -59,6 +59,9 @@ func (n *node) newBatch(spec engine.TopicSpec, count int) []engine.Message {
 		if n.run.isTracked(spec) {
 			n.addAttributes(id, spec, &batch[i])
 		}
+		if keys := count / 5; spec.Ordered && keys > n.run.plan.keys() { // a key's messages go one by one
+			batch[i].Key = fmt.Append(nil, "key", n.run.w.Choose(keys))
+		}
 	}
 	return batch
 }

@@ -139,7 +139,7 @@ func drawDedup(w *sim.World) (window time.Duration, records int) {
 // isTracked reports whether clients may assume that a topic is tracked.
 func (r *run) isTracked(spec engine.TopicSpec) bool {
 	switched := r.switched && spec.Name == r.plan.Topics[0].Name
-	return spec.IsTracked() || switched
+	return spec.Tracked || spec.DurableLeases || spec.Ordered || switched
 }
 
 // stillPlain reports whether err says that a topic which began plain is not tracked: the node has

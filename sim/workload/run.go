@@ -20,7 +20,7 @@ import (
 	"narad/sim/shrink"
 )
 
-// This file is the entry point. Run draws a plan, has driver.go simulate it, and collects the result.
+// This file is the entry point. Run draws a plan, simulates it (driver.go) and collects the result.
 
 // Profile names a workload: the kind of traffic and faults that a run emphasizes.
 type Profile string
