@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/health"
 	"narad/cluster/remote"
 	"narad/internal/metastore"
 )
@@ -49,7 +50,7 @@ func TestOpenAPITypes(t *testing.T) {
 		"NewTopic":    withSettings(createRequest{}).Interface(),
 		"TopicChange": withSettings(patchRequest{}).Interface(), "TopicDescription": describedBody{},
 		"Attach": attachRequest{}, "Child": childBody{}, "User": userBody{}, "Health": readyBody{},
-		"Member": memberBody{}, "JoiningMember": joiningBody{}, "Move": moveBody{},
+		"Member": health.Member{}, "JoiningMember": joiningBody{}, "Move": moveBody{},
 		"RemoteChange": remote.Edit{}, "Remotes": remoteList{}, "RemoteCheck": remote.Verdict{},
 		"Reencryption": remote.Reencryption{}, "AccessKey": accessKeyBody{},
 	} {

@@ -26,45 +26,72 @@ type Cluster struct {
 type Member struct {
 	ID          string              `json:"id"`
 	Addr        string              `json:"addr"`
-	APIAddr     string              `json:"api_addr"`
+	APIAddr     string              `json:"api_addr,omitempty"`
 	Status      string              `json:"status"` // alive, dead or joining
 	Draining    bool                `json:"draining"`
 	Partitions  int                 `json:"owned_partitions"`
 	Outbound    int                 `json:"outbound_moves"`
 	Voter       bool                `json:"voter"`
 	Leader      bool                `json:"leader"`
+	Level       int                 `json:"level,omitempty"`
 	SilenceS    int                 `json:"heartbeat_age_seconds"` // 0 if unknown
 	Blocked     []cluster.Reason    `json:"decommission_blocked"`
-	Stuck       []cluster.StuckMove `json:"stuck_moves"`
-	StatusError string              `json:"status_error"`
-	Empty       bool                `json:"empty_volume"` // it waits for "narad cluster replace"
-	Report      struct {
-		Node        string                     `json:"node"`
-		Version     string                     `json:"version"`
-		NotReady    string                     `json:"not_ready"`
-		Faulty      bool                       `json:"faulty"`
-		Degraded    []string                   `json:"degraded"`
-		Refused     int                        `json:"partitions_refused"`
-		Groups      []cluster.GroupStatus      `json:"groups"`
-		BrokenLinks []cluster.BrokenLink       `json:"broken_links"`
-		Forked      []string                   `json:"forked_from"`
-		Stalled     []cluster.StalledChild     `json:"stalled_children"`
-		Limits      []cluster.ReachedLimit     `json:"limits_reached"`
-		Stuck       []cluster.StuckMessage     `json:"stuck_messages"`
-		Missing     []cluster.MissingPartition `json:"missing_partitions"`
-		Kept        []cluster.QuarantinedCopy  `json:"kept"`
-		Scrub       *cluster.ScrubStatus       `json:"scrub"`
-		Quarantine  struct {
-			Copies int `json:"copies"`
-		} `json:"quarantine"`
-	} `json:"node_status"`
+	Stuck       []cluster.StuckMove `json:"stuck_moves,omitempty"`
+	Report      Report              `json:"node_status,omitzero"`
+	StatusError string              `json:"status_error,omitempty"`
+	// Empty is set while the member waits for "narad cluster replace".
+	Empty bool `json:"empty_volume,omitempty"`
 }
 
-// MemberOf returns the fields of v that decide its state, role and problems.
+// Report is the status that a member reports about itself.
+type Report struct {
+	Node        string                     `json:"node"`
+	Version     string                     `json:"version,omitempty"`
+	Draining    bool                       `json:"draining"`
+	NotReady    string                     `json:"not_ready,omitempty"`
+	Faulty      bool                       `json:"faulty,omitempty"`
+	Degraded    []string                   `json:"degraded,omitempty"`
+	Refused     int                        `json:"partitions_refused,omitempty"`
+	Groups      []cluster.GroupStatus      `json:"groups,omitempty"`
+	BrokenLinks []cluster.BrokenLink       `json:"broken_links,omitempty"`
+	Forked      []string                   `json:"forked_from,omitempty"`
+	Stalled     []cluster.StalledChild     `json:"stalled_children,omitempty"`
+	Limits      []cluster.ReachedLimit     `json:"limits_reached,omitempty"`
+	Stuck       []cluster.StuckMessage     `json:"stuck_messages,omitempty"`
+	Missing     []cluster.MissingPartition `json:"missing_partitions,omitempty"`
+	Producing   int64                      `json:"produce_in_flight"`
+	Backlog     uint64                     `json:"dispatch_backlog"`
+	Quarantine  Quarantine                 `json:"quarantine"`
+	Kept        []cluster.QuarantinedCopy  `json:"kept,omitempty"`
+	Scrub       *cluster.ScrubStatus       `json:"scrub,omitempty"`
+	Moves       []cluster.MoveProgress     `json:"moves"`
+}
+
+// Quarantine describes the copies that a member keeps for the operator.
+type Quarantine struct {
+	Copies int                       `json:"copies"`
+	Bytes  int64                     `json:"bytes"`
+	List   []cluster.QuarantinedCopy `json:"list"` // at most maxQuarantineListed
+}
+
+const maxQuarantineListed = 100
+
+// MemberOf describes v. It leaves out Blocked, which depends on the other members.
 func MemberOf(v cluster.MemberView) Member {
 	m := Member{
-		ID: v.ID, Status: "alive", Draining: v.Draining,
-		Voter: v.Voter, Leader: v.Leader, Stuck: v.Stuck, Empty: v.Empty,
+		ID:         v.ID,
+		Addr:       v.Addr,
+		APIAddr:    v.APIAddr,
+		Status:     "alive",
+		Draining:   v.Draining,
+		Partitions: v.Owned,
+		Outbound:   v.Outbound,
+		Voter:      v.Voter,
+		Leader:     v.Leader,
+		Level:      v.Level,
+		SilenceS:   int(v.Silence.Seconds()),
+		Stuck:      v.Stuck,
+		Empty:      v.Empty,
 	}
 	if v.Dead {
 		m.Status = "dead"
@@ -72,25 +99,43 @@ func MemberOf(v cluster.MemberView) Member {
 	if v.StatusErr != nil {
 		m.StatusError = v.StatusErr.Error()
 	}
-	if s := v.Status; s != nil {
-		r := &m.Report
-		r.Node = v.ID
-		r.NotReady = s.NotReady
-		r.Faulty = s.Faulty
-		r.Degraded = s.Degraded
-		r.Refused = s.Refused
-		r.BrokenLinks = v.BrokenLinks
-		r.Groups = s.Groups
-		r.Forked = s.Forked
-		r.Stalled = s.StalledChildren
-		r.Limits = s.Limits
-		r.Stuck = s.StuckMessages
-		r.Missing = s.Missing
-		r.Kept = s.Kept
-		r.Scrub = s.Scrub
-		r.Quarantine.Copies = len(s.Work.Quarantined)
+	if v.Status != nil {
+		m.Report = reportOf(v)
 	}
 	return m
+}
+
+// reportOf copies the lists that are never left out, so that an empty one encodes as [], not null.
+func reportOf(v cluster.MemberView) Report {
+	s := v.Status
+	copies := s.Work.Quarantined
+	listed := copies[:min(len(copies), maxQuarantineListed)]
+	return Report{
+		Node:        v.ID,
+		Version:     s.Release,
+		Draining:    v.Draining,
+		NotReady:    s.NotReady,
+		Faulty:      s.Faulty,
+		Degraded:    s.Degraded,
+		Refused:     s.Refused,
+		Groups:      s.Groups,
+		BrokenLinks: v.BrokenLinks,
+		Forked:      s.Forked,
+		Stalled:     s.StalledChildren,
+		Limits:      s.Limits,
+		Stuck:       s.StuckMessages,
+		Missing:     s.Missing,
+		Producing:   s.Producing,
+		Backlog:     s.Backlog,
+		Kept:        s.Kept,
+		Scrub:       s.Scrub,
+		Moves:       append([]cluster.MoveProgress{}, s.Work.Moves...),
+		Quarantine: Quarantine{
+			Copies: len(copies),
+			Bytes:  s.Work.QuarantinedBytes(),
+			List:   append([]cluster.QuarantinedCopy{}, listed...),
+		},
+	}
 }
 
 // State returns "alive", "silent", "dead" or "joining". A silent member has not been marked dead,
