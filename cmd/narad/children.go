@@ -76,11 +76,7 @@ func (a *app) detachCommand() *cobra.Command {
 		Use:   "detach PARENT CHILD",
 		Short: "Stop copying messages to a child topic",
 		Args:  args(2, 2, "a parent and a child"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			detach := c.Detach
 			if force {
 				detach = c.ForceDetach
@@ -89,7 +85,7 @@ func (a *app) detachCommand() *cobra.Command {
 				return err
 			}
 			return a.print("done\n")
-		},
+		}),
 	}
 	cmd.Flags().BoolVar(&force, "force", false,
 		"detach even if the child lacks some messages, which it then never gets")
@@ -102,11 +98,7 @@ func (a *app) childrenCommand() *cobra.Command {
 		Use:   "children TOPIC",
 		Short: "List a topic's children",
 		Args:  args(1, 1, "the name of one topic"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			if asJSON || partitions {
 				response, err := c.ChildrenJSON(cmd.Context(), names[0], partitions)
 				if err != nil {
@@ -119,7 +111,7 @@ func (a *app) childrenCommand() *cobra.Command {
 				return err
 			}
 			return a.printChildren(k.Children)
-		},
+		}),
 	}
 	jsonFlag(cmd, &asJSON)
 	cmd.Flags().BoolVar(&partitions, "partitions", false,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"narad/client"
 	"narad/cluster/health"
 	"narad/server/config"
 )
@@ -124,17 +125,13 @@ empty data directory waits for this command, because its disk may only be unmoun
 first, and send the command to any other. The former disk cannot be started again afterwards.
 
 A node does not wait if all topics are replicated, or if it has cluster.auto_replace.`,
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
-			err = c.Call(cmd.Context(), http.MethodPost, memberPath(names[0], "replace"), nil, nil, nil)
-			if err != nil {
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
+			path := memberPath(names[0], "replace")
+			if err := c.Call(cmd.Context(), http.MethodPost, path, nil, nil, nil); err != nil {
 				return err
 			}
 			return a.print("%s rejoins with its empty data directory\n", names[0])
-		},
+		}),
 	}
 }
 

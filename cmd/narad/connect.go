@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"narad/client"
 	"narad/cmd/internal/login"
 	"narad/server/broker"
@@ -31,6 +33,19 @@ func (a *app) client() (*client.Client, error) {
 		return nil, err
 	}
 	return a.clientOf(l)
+}
+
+// withClient returns the RunE of a command that has nothing to check before it needs a client.
+func (a *app) withClient(
+	run func(cmd *cobra.Command, c *client.Client, args []string) error,
+) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		c, err := a.client()
+		if err != nil {
+			return err
+		}
+		return run(cmd, c, args)
+	}
 }
 
 // clientOf returns a client for a server, which gives up as soon as a person would want.

@@ -206,11 +206,7 @@ func (a *app) messageShowCommand() *cobra.Command {
 		Use:   "show TOPIC NAME",
 		Short: "Show one message in full, without leasing it",
 		Args:  args(2, 2, "a topic and the name of a message"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			m, err := c.OpenMessage(cmd.Context(), names[0], names[1])
 			if err != nil {
 				return err
@@ -219,7 +215,7 @@ func (a *app) messageShowCommand() *cobra.Command {
 				return a.print("%s", m.Message.Payload)
 			}
 			return errors.Join(a.printFields(m), a.print("\n%s\n", printable(string(m.Message.Payload))))
-		},
+		}),
 	}
 	cmd.Flags().BoolVar(&raw, "raw", false, "print only the payload")
 	return cmd

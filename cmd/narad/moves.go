@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"narad/cluster"
 )
 
 const movesPath = "/v1/cluster/moves"
@@ -19,14 +21,8 @@ type listedMove struct {
 	To          string `json:"to"`
 	Blocked     string `json:"blocked"`
 	WorkerError string `json:"worker_error"`
-	Worker      struct {
-		Phase     string `json:"phase"`
-		Copied    int64  `json:"copied_bytes"`
-		Rate      int64  `json:"bytes_per_second"`
-		Total     int64  `json:"total_bytes"`
-		Blocked   string `json:"blocked"`
-		LastError string `json:"last_error"`
-	} `json:"worker"`
+
+	Worker cluster.MoveProgress `json:"worker"`
 }
 
 func (a *app) movesCommand() *cobra.Command {

@@ -21,11 +21,7 @@ The purge is refused if a child still lacks some of them, for example because it
 
 You must own the topic or have the purge grant. With a node down, a purge can take 40 seconds.`,
 		Args: args(1, 1, "the name of one topic"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			question := fmt.Sprintf("Discard all messages of topic %s?", names[0])
 			if err := a.confirmOr(force, question, "topic "+names[0]+" was not purged"); err != nil {
 				return err
@@ -35,7 +31,7 @@ You must own the topic or have the purge grant. With a node down, a purge can ta
 				return withPurgeAdvice(err)
 			}
 			return a.print("purged topic %s\n", t.Name)
-		},
+		}),
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
 	cmd.Flags().BoolVar(&o.Abandon, "abandon", false,

@@ -50,11 +50,7 @@ func (a *app) serverReportCommand() *cobra.Command {
 		Short: "Show each topic's backlog and size",
 		Args:  noArgs,
 		Long:  reportLong,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			lines, err := a.report(cmd.Context(), c)
 			if err != nil {
 				return err
@@ -63,7 +59,7 @@ func (a *app) serverReportCommand() *cobra.Command {
 				return a.printJSON(lines)
 			}
 			return a.printReport(lines)
-		},
+		}),
 	}
 	jsonFlag(cmd, &asJSON)
 	return cmd

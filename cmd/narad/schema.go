@@ -49,11 +49,7 @@ func (a *app) topicSchemaCommand() *cobra.Command {
 		Use:   "schema TOPIC",
 		Short: "Print all versions of a topic's schema, oldest first",
 		Args:  args(1, 1, "the name of one topic"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			s, err := c.Schemas(cmd.Context(), names[0])
 			switch {
 			case err != nil:
@@ -66,7 +62,7 @@ func (a *app) topicSchemaCommand() *cobra.Command {
 				return a.printJSON(s)
 			}
 			return a.printSchemas(s)
-		},
+		}),
 	}
 	cmd.Flags().BoolVar(&current, "current", false, "print only the newest version")
 	jsonFlag(cmd, &asJSON)

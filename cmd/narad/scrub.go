@@ -12,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"narad/client"
 	"narad/cluster"
 	"narad/cluster/health"
 )
@@ -35,13 +36,9 @@ have found. The passes go on if it is interrupted. See docs/operations/scrub.md.
 A damaged copy of a replicated partition is then repaired in the background. The exit status is 1 if
 a pass has found damage, if damage that fails "narad cluster status" remains from an earlier one, or
 if a node or a partition could not be read.`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			var started struct{ Nodes []cluster.ScrubStart }
-			err = c.Call(cmd.Context(), http.MethodPost, "/v1/cluster/scrub", nil, nil, &started)
+			err := c.Call(cmd.Context(), http.MethodPost, "/v1/cluster/scrub", nil, nil, &started)
 			if err != nil {
 				return err
 			}
@@ -50,7 +47,7 @@ if a node or a partition could not be read.`,
 				return err
 			}
 			return a.printScrub(list, started.Nodes, noWait)
-		},
+		}),
 	}
 	cmd.Flags().BoolVar(&noWait, "no-wait", false, "show the progress once, and leave the passes running")
 	return cmd

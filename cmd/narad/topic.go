@@ -223,11 +223,7 @@ func (a *app) topicRemoveCommand() *cobra.Command {
 		Long: `Delete a topic and its messages. Its children and its dead-letter topic keep theirs. The deletion is
 refused if a child still lacks some of the messages, for example because it has a delay.`,
 		Args: args(1, 1, "the name of one topic"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			// The deletion reports an unreachable server, and may work even if the listing fails.
 			sources, _ := deadLetterSources(cmd.Context(), c, names[0])
 			if len(sources) > 0 {
@@ -246,7 +242,7 @@ refused if a child still lacks some of the messages, for example because it has 
 				return err
 			}
 			return a.print("deleted topic %s\n", names[0])
-		},
+		}),
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
 	cmd.Flags().BoolVar(&abandon, "abandon", false, "delete even if a child lacks some of the messages")
@@ -259,11 +255,7 @@ func (a *app) topicListCommand() *cobra.Command {
 		Use:   "ls",
 		Short: "List topics",
 		Args:  noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			topics, err := c.Topics(cmd.Context())
 			if err != nil {
 				return err
@@ -272,7 +264,7 @@ func (a *app) topicListCommand() *cobra.Command {
 				return a.printJSON(append([]client.Topic{}, topics...)) // [] rather than null
 			}
 			return a.printTopics(topics, a.notesOn(cmd.Context(), c, topics))
-		},
+		}),
 	}
 	jsonFlag(cmd, &asJSON)
 	return cmd
@@ -307,11 +299,7 @@ func (a *app) topicInfoCommand() *cobra.Command {
 		Use:   "info TOPIC",
 		Short: "Show a topic's settings and partitions",
 		Args:  args(1, 1, "the name of one topic"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			t, err := c.Topic(cmd.Context(), names[0])
 			if err != nil {
 				return err
@@ -320,7 +308,7 @@ func (a *app) topicInfoCommand() *cobra.Command {
 				return a.printJSON(t)
 			}
 			return a.printTopic(t)
-		},
+		}),
 	}
 	jsonFlag(cmd, &asJSON)
 	return cmd

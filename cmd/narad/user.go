@@ -194,11 +194,7 @@ func (a *app) userListCommand() *cobra.Command {
 		Use:   "ls",
 		Short: "List users",
 		Args:  noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			users, err := c.Users(cmd.Context())
 			if err != nil {
 				return err
@@ -211,7 +207,7 @@ func (a *app) userListCommand() *cobra.Command {
 				t.row(u.Name, time.UnixMilli(u.CreatedAtMs).UTC().Format(time.RFC3339), grantsText(u))
 			}
 			return t.flush()
-		},
+		}),
 	}
 	jsonFlag(cmd, &asJSON)
 	return cmd
@@ -223,11 +219,7 @@ func (a *app) userRemoveCommand() *cobra.Command {
 		Use:   "rm USER",
 		Short: "Delete a user, leaving their topics without an owner",
 		Args:  args(1, 1, "the name of one user"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			question := fmt.Sprintf("Delete user %s?", names[0])
 			if err := a.confirmOr(force, question, "user "+names[0]+" was not deleted"); err != nil {
 				return err
@@ -236,7 +228,7 @@ func (a *app) userRemoveCommand() *cobra.Command {
 				return err
 			}
 			return a.print("deleted user %s\n", names[0])
-		},
+		}),
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
 	return cmd

@@ -22,11 +22,7 @@ func (a *app) keyAddCommand() *cobra.Command {
 		Long: `Create an access key with the user's grants. A user may have two. The output sets the
 environment variables that AWS clients read. The secret cannot be shown again.`,
 		Args: args(1, 1, "the name of one user"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			key, err := c.CreateAccessKey(cmd.Context(), names[0])
 			if err != nil {
 				return err
@@ -35,7 +31,7 @@ environment variables that AWS clients read. The secret cannot be shown again.`,
 				return a.printJSON(key)
 			}
 			return a.print("AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", key.ID, key.Secret)
-		},
+		}),
 	}
 	jsonFlag(cmd, &asJSON)
 	return cmd
@@ -47,11 +43,7 @@ func (a *app) keyListCommand() *cobra.Command {
 		Use:   "ls USER",
 		Short: "List a user's access keys",
 		Args:  args(1, 1, "the name of one user"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			keys, err := c.AccessKeys(cmd.Context(), names[0])
 			if err != nil {
 				return err
@@ -64,7 +56,7 @@ func (a *app) keyListCommand() *cobra.Command {
 				t.row(k.ID, time.UnixMilli(k.CreatedAtMs).UTC().Format(time.RFC3339), k.CreatedBy)
 			}
 			return t.flush()
-		},
+		}),
 	}
 	jsonFlag(cmd, &asJSON)
 	return cmd
@@ -76,11 +68,7 @@ func (a *app) keyRemoveCommand() *cobra.Command {
 		Use:   "rm USER KEY",
 		Short: "Delete an access key, and end its long polls",
 		Args:  args(2, 2, "the name of a user and the ID of a key"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			c, err := a.client()
-			if err != nil {
-				return err
-			}
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			user, id := names[0], names[1]
 			question := fmt.Sprintf("Delete access key %s of %s?", id, user)
 			if err := a.confirmOr(force, question, "access key "+id+" was not deleted"); err != nil {
@@ -90,7 +78,7 @@ func (a *app) keyRemoveCommand() *cobra.Command {
 				return err
 			}
 			return a.print("deleted access key %s\n", id)
-		},
+		}),
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
 	return cmd
