@@ -37,7 +37,7 @@
 //   - Long polls return 204. Nothing was leased for them, and clients simply poll again.
 //   - New consumes get 503 with Retry-After.
 //   - Other requests on open connections, acks in particular, are served until none remain or
-//     Options.Grace expires. The remaining connections are then closed.
+//     the listener's Grace expires. The remaining connections are then closed.
 //
 // The caller closes the engine after Serve returns.
 package server

@@ -6,13 +6,11 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
 	"time"
 
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/engine"
-	"narad/internal/certs"
 	"narad/internal/metastore"
 	"narad/server/broker"
 	"narad/server/internal/admit"
@@ -26,23 +24,14 @@ type Options struct {
 	MaxConsumeWait time.Duration
 	// NodeID and NodeAddr appear in the member list. NodeID defaults to "narad".
 	NodeID, NodeAddr string
-	// TLS, if set, makes [Server.Serve] serve HTTPS only.
-	TLS *certs.Reloader
-	// MaxHeaderBytes limits the request line and headers. Default 64 KiB.
-	MaxHeaderBytes int
-	// TrustedProxies are the peers whose X-Forwarded-For header gives the client's address.
-	TrustedProxies []netip.Prefix
+	// Listener holds the timeouts, the limits and the certificate. The server sets Loops, IsPlain
+	// and Commit itself. WriteTimeout must exceed MaxConsumeWait.
+	Listener httpfront.Options
 	// AllowedHosts are the public host names that clients may use if security is off. A leading *
 	// matches any prefix.
 	AllowedHosts []string
 	// NoDirect disables the event loop, so that net/http serves every request.
 	NoDirect bool
-	// Timeouts for reading the headers, reading the whole request, writing the response, and idling
-	// between requests. They default to 5 s, 10 s, 30 s and 60 s. WriteTimeout starts once the
-	// headers are read and must exceed MaxConsumeWait.
-	HeaderTimeout, ReadTimeout, WriteTimeout, IdleTimeout time.Duration
-	// Grace is how long shutdown waits for in-flight requests. Default 10 s.
-	Grace time.Duration
 	// Cluster manages members and moves. It is nil on a single node.
 	Cluster Cluster
 	// Metrics serves /metrics, which requires credentials unless MetricsOpen is set. MetricsAway
@@ -99,18 +88,10 @@ func New(b *broker.Broker, o Options) *Server {
 		remotes:  b.Remotes(),
 		logger:   b.Logger(),
 	}
-	s.front = httpfront.Options{
-		TLS:            o.TLS,
-		TrustedProxies: o.TrustedProxies,
-		MaxHeaderBytes: o.MaxHeaderBytes,
-		HeaderTimeout:  o.HeaderTimeout,
-		ReadTimeout:    o.ReadTimeout,
-		WriteTimeout:   o.WriteTimeout,
-		IdleTimeout:    o.IdleTimeout,
-		Grace:          o.Grace,
-		IsPlain:        isHot,
-		Commit:         s.storeRound,
-	}.WithDefaults()
+	s.front = o.Listener.WithDefaults()
+	s.front.IsPlain = isHot
+	s.front.Commit = s.storeRound
+	s.front.Loops = 0
 	if !o.NoDirect {
 		// The kernel, the dispatcher and detached requests need the other half of the processors.
 		s.front.Loops = max(admit.CPUs()/2, 1)
@@ -137,7 +118,7 @@ func New(b *broker.Broker, o Options) *Server {
 func (s *Server) state() *metastore.State { return s.node.Metastore().State() }
 
 // Serve accepts connections on ln until ctx is cancelled or the broker stops. It then stops the
-// broker, shuts down gracefully within Options.Grace and closes ln. It returns nil after a
+// broker, shuts down gracefully within the listener's Grace and closes ln. It returns nil after a
 // shutdown, even one that had to close busy connections, and otherwise the error that stopped it.
 // Call it only once.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {

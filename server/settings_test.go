@@ -18,6 +18,7 @@ import (
 	"narad/server/broker"
 	"narad/server/broker/auth"
 	"narad/server/broker/schema"
+	"narad/server/internal/httpfront"
 )
 
 // settings holds the options of a server and of its broker that tests use.
@@ -55,9 +56,12 @@ func newServer(q broker.Queue, o settings) *Server {
 		OpenFiles: o.OpenFiles, Observer: o.Observer, Logger: o.Logger, Env: o.Env,
 	})
 	return New(b, Options{
-		MaxConsumeWait: o.MaxConsumeWait, Grace: o.Grace, HeaderTimeout: o.HeaderTimeout,
-		ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout, IdleTimeout: o.IdleTimeout,
-		AllowedHosts: o.AllowedHosts, MetricsUsers: o.MetricsUsers, NoDirect: o.NoDirect, TLS: o.TLS,
+		Listener: httpfront.Options{
+			TLS: o.TLS, Grace: o.Grace, HeaderTimeout: o.HeaderTimeout,
+			ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout, IdleTimeout: o.IdleTimeout,
+		},
+		MaxConsumeWait: o.MaxConsumeWait,
+		AllowedHosts:   o.AllowedHosts, MetricsUsers: o.MetricsUsers, NoDirect: o.NoDirect,
 		Cluster: o.Cluster, Metrics: o.Metrics, StatusPage: o.StatusPage,
 	})
 }

@@ -22,6 +22,7 @@ import (
 	"narad/server"
 	"narad/server/broker"
 	"narad/server/broker/auth"
+	"narad/server/internal/httpfront"
 )
 
 // serve runs a server in this process, with security off.
@@ -75,7 +76,8 @@ func TestInProcessOverTLS(t *testing.T) {
 	require.NoError(t, err)
 	client := described(t)
 	client.Transport.(*validator).TLSClientConfig = ca.ClientConfig()
-	url := "https://" + serveNode(t, broker.Options{}, server.Options{TLS: files}, false)
+	secure := server.Options{Listener: httpfront.Options{TLS: files}}
+	url := "https://" + serveNode(t, broker.Options{}, secure, false)
 	require.NotZero(t, runAll(t, Target{URL: url, Features: []string{"open"}, Client: client}))
 }
 

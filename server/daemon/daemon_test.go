@@ -45,18 +45,17 @@ func TestConfigReachesComponents(t *testing.T) {
 	require.NoError(t, e.Validate())
 
 	b, s := n.brokerOptions(), n.serverOptions()
+	l := s.Listener
 	require.Equal(t, []time.Duration{11 * time.Second, 31 * time.Second, 61 * time.Second, 12 * time.Second, 5 * time.Second, 1234 * time.Millisecond},
-		[]time.Duration{s.ReadTimeout, s.WriteTimeout, s.IdleTimeout, s.Grace, s.MaxConsumeWait, b.Topics.Visibility})
-	require.Equal(t, []int{5000, 17, 18, 19, 4, 50, 55, 66}, []int{s.MaxHeaderBytes, b.MaxConnections, b.MaxConsumesPerIdentity, b.MaxProducesPerIdentity,
+		[]time.Duration{l.ReadTimeout, l.WriteTimeout, l.IdleTimeout, l.Grace, s.MaxConsumeWait, b.Topics.Visibility})
+	require.Equal(t, []int{5000, 17, 18, 19, 4, 50, 55, 66}, []int{l.MaxHeaderBytes, b.MaxConnections, b.MaxConsumesPerIdentity, b.MaxProducesPerIdentity,
 		b.Topics.Partitions, b.Topics.MaxPartitions, b.Topics.MaxInFlight, b.Topics.MaxAckedAhead})
 	require.Equal(t, []int64{20, 3600001}, []int64{b.MaxBatchBodyBytes, b.Topics.RetentionMs})
 	require.True(t, s.MetricsOpen && s.MetricsAway && s.NoDirect)
 	require.Equal(t, "n1", s.NodeID)
 
 	q := n.sqsOptions()
-	require.Equal(t, []time.Duration{s.ReadTimeout, s.WriteTimeout, s.IdleTimeout, s.Grace},
-		[]time.Duration{q.Listener.ReadTimeout, q.Listener.WriteTimeout, q.Listener.IdleTimeout, q.Listener.Grace})
-	require.Equal(t, s.MaxHeaderBytes, q.Listener.MaxHeaderBytes)
+	require.Equal(t, l, q.Listener)
 	require.True(t, q.NoDirect)
 }
 

@@ -93,6 +93,20 @@ func topicDefaults(c *config.Loaded) broker.TopicDefaults {
 	}
 }
 
+// listenerOptions returns what the HTTP and SQS listeners have in common.
+func (n *daemon) listenerOptions() httpfront.Options {
+	h := n.config.HTTP
+	return httpfront.Options{
+		TLS:            n.clientCerts,
+		TrustedProxies: h.Proxies(),
+		MaxHeaderBytes: h.MaxHeaderBytes,
+		ReadTimeout:    h.ReadTimeout,
+		WriteTimeout:   h.WriteTimeout,
+		IdleTimeout:    h.IdleTimeout,
+		Grace:          h.ShutdownGrace,
+	}
+}
+
 // serverOptions returns the HTTP server's options.
 func (n *daemon) serverOptions() server.Options {
 	h := n.config.HTTP
@@ -100,16 +114,10 @@ func (n *daemon) serverOptions() server.Options {
 		MaxConsumeWait: h.ConsumeWait(),
 		NodeID:         n.config.Cluster.NodeID,
 		NodeAddr:       n.config.Cluster.Addr,
-		MaxHeaderBytes: h.MaxHeaderBytes,
-		TLS:            n.clientCerts,
-		TrustedProxies: h.Proxies(),
+		Listener:       n.listenerOptions(),
 		AllowedHosts:   n.config.OwnHosts(),
 		MetricsUsers:   h.MetricsUsers,
 		NoDirect:       !h.Direct,
-		ReadTimeout:    h.ReadTimeout,
-		WriteTimeout:   h.WriteTimeout,
-		IdleTimeout:    h.IdleTimeout,
-		Grace:          h.ShutdownGrace,
 		Metrics:        n.observer.Metrics.Handler(),
 		MetricsOpen:    h.MetricsOpen,
 		MetricsAway:    h.MetricsAddr != "",
@@ -122,18 +130,9 @@ func (n *daemon) serverOptions() server.Options {
 
 // sqsOptions returns the options of the SQS listener.
 func (n *daemon) sqsOptions() sqs.Options {
-	h := n.config.HTTP
 	return sqs.Options{
-		Listener: httpfront.Options{
-			TLS:            n.clientCerts,
-			TrustedProxies: h.Proxies(),
-			MaxHeaderBytes: h.MaxHeaderBytes,
-			ReadTimeout:    h.ReadTimeout,
-			WriteTimeout:   h.WriteTimeout,
-			IdleTimeout:    h.IdleTimeout,
-			Grace:          h.ShutdownGrace,
-		},
-		NoDirect:     !h.Direct,
+		Listener:     n.listenerOptions(),
+		NoDirect:     !n.config.HTTP.Direct,
 		AllowedHosts: n.config.OwnHosts(),
 		PublicURL:    n.config.SQS.PublicURL,
 		Replicas:     n.config.SQS.Replicas,
