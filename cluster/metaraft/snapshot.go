@@ -350,9 +350,7 @@ func (s *snapshot) Persist(sink hraft.SnapshotSink) error {
 	}
 	c.snapshots.Add(1)
 	c.snapshotBytes.Store(n)
-	took := time.Since(start)
-	c.snapshotNanos.Store(int64(took))
-	c.snapshotNanosSum.Add(int64(took))
+	c.snapshotNanos.Store(int64(time.Since(start)))
 	return nil
 }
 

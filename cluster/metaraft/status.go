@@ -21,11 +21,9 @@ type counts struct {
 	unknown     atomic.Uint64 // entries from a newer release (R4)
 	undecodable atomic.Uint64 // entries that were skipped
 	stalled     atomic.Bool   // a failed write is being retried
-	caughtUp    atomic.Bool   // the replica had caught up at least once
 
 	snapshots, snapshotFailures  atomic.Uint64
 	snapshotBytes, snapshotNanos atomic.Int64 // of the latest snapshot
-	snapshotNanosSum             atomic.Int64
 }
 
 // progress holds the state behind isCaughtUp.
@@ -47,17 +45,14 @@ type Status struct {
 	FSMPending   int    // batches waiting to be applied
 	HasLeader    bool
 	LeaderID     string
-	LeaderAddr   string
 	// LastContact is the time since this node heard from the leader: 0 on the leader, -1 if never.
 	LastContact      time.Duration
 	Voters           int
 	NonVoters        int
 	ReplicaBytes     int64
-	Version          uint64 // version of the state that reads return
-	CaughtUp         bool   // the replica has all changes that this node knows of
-	CaughtUpOnce     bool   // CaughtUp has been true since Open
-	ApplyStalled     bool   // a failed write is being retried
-	Stopped          error  // why entries are not being applied, or nil
+	CaughtUp         bool  // the replica has all changes that this node knows of
+	ApplyStalled     bool  // a failed write is being retried
+	Stopped          error // why entries are not being applied, or nil
 	StorageErrors    uint64
 	UnknownEntries   uint64
 	UndecodedEntries uint64
@@ -65,8 +60,6 @@ type Status struct {
 	SnapshotFailures uint64
 	SnapshotBytes    int64         // size of the latest snapshot
 	SnapshotDuration time.Duration // duration of the latest snapshot
-	// SnapshotDurations is the total time spent on snapshots since Open.
-	SnapshotDurations time.Duration
 }
 
 // Status returns the store's status without blocking on Raft or the disk.
@@ -85,11 +78,9 @@ func (s *Store) Status() Status {
 
 		HasLeader:   id != "",
 		LeaderID:    nodeOf(id),
-		LeaderAddr:  in.locate(id),
 		LastContact: in.lastContact(),
 
 		ReplicaBytes: in.fsm.bytes.Load(),
-		Version:      s.Version(),
 		CaughtUp:     in.isCaughtUp(),
 		ApplyStalled: c.stalled.Load(),
 		Stopped:      in.failed(),
@@ -98,13 +89,11 @@ func (s *Store) Status() Status {
 		UnknownEntries:   c.unknown.Load(),
 		UndecodedEntries: c.undecodable.Load(),
 
-		Snapshots:         c.snapshots.Load(),
-		SnapshotFailures:  c.snapshotFailures.Load(),
-		SnapshotBytes:     c.snapshotBytes.Load(),
-		SnapshotDuration:  time.Duration(c.snapshotNanos.Load()),
-		SnapshotDurations: time.Duration(c.snapshotNanosSum.Load()),
+		Snapshots:        c.snapshots.Load(),
+		SnapshotFailures: c.snapshotFailures.Load(),
+		SnapshotBytes:    c.snapshotBytes.Load(),
+		SnapshotDuration: time.Duration(c.snapshotNanos.Load()),
 	}
-	v.CaughtUpOnce = c.caughtUp.Load() // after isCaughtUp, which may set it
 	for _, server := range in.configuration() {
 		if server.Suffrage == hraft.Voter {
 			v.Voters++
@@ -181,7 +170,6 @@ func (in *instance) isCaughtUp() bool {
 	if applied < target || !in.hasChangesUpTo(applied) {
 		return false
 	}
-	in.fsm.counts.caughtUp.Store(true)
 	return true
 }
 

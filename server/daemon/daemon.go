@@ -473,6 +473,6 @@ func (n *daemon) raftStatus() metrics.RaftStatus {
 		SnapshotBytes:    s.SnapshotBytes,
 		SnapshotFailures: s.SnapshotFailures,
 		SnapshotCount:    s.Snapshots,
-		SnapshotSeconds:  s.SnapshotDurations.Seconds(),
+		SnapshotSeconds:  s.SnapshotDuration.Seconds(),
 	}
 }
