@@ -9,6 +9,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/zeroed"
 )
 
 // scanned is a frame that a scan accepted.
@@ -218,7 +219,7 @@ const fillerSlack = 32
 // than in the padding.
 func (s *scanner) endsUnreadable(at int64) (bool, error) {
 	header, err := s.read(at, record.FrameHeaderSize)
-	if err != nil || isZero(header) {
+	if err != nil || zeroed.All(header) {
 		return false, err
 	}
 	for ; at < s.size; at += vfs.PageSize - at%vfs.PageSize {
@@ -259,36 +260,13 @@ func rotten(file io.ReaderAt, at, from, size, recorded int64) (offsets, end int6
 	if n, err := file.ReadAt(b, at); n < len(b) {
 		return 0, 0, noEOF(err)
 	}
-	if hasZeroSector(b, at) {
+	if zeroed.HasSector(b, at, len(b)) {
 		return 0, 0, nil
 	}
 	if _, _, err := record.ParseDamagedFrame(b); err != nil {
 		return 0, 0, nil
 	}
 	return f.Next() - from, f.endAt(), nil
-}
-
-// hasZeroSector reports whether b, which starts at byte at of its file, is all zeros within any one
-// of the sectors that it overlaps.
-func hasZeroSector(b []byte, at int64) bool {
-	end := at + int64(len(b))
-	for sector := at - at%vfs.SectorSize; sector < end; sector += vfs.SectorSize {
-		from := max(sector, at) - at
-		to := min(sector+vfs.SectorSize, end) - at
-		if isZero(b[from:to]) {
-			return true
-		}
-	}
-	return false
-}
-
-func isZero(b []byte) bool {
-	for _, c := range b {
-		if c != 0 {
-			return false
-		}
-	}
-	return true
 }
 
 // misplaced returns a DamageError if a frame in the newest segment is intact and at a frame

@@ -6,6 +6,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/internal/zeroed"
 )
 
 // Scan calls visit for every intact record at or above the checkpoint of the log in dir, even if
@@ -70,7 +71,7 @@ func visitSegment(
 // even if the rest of its header is corrupt. See [IsLost]. An error from visit ends the scan. lost
 // is a lower bound on the records that were skipped.
 func ScanLost(b []byte, visit func(payload []byte) error) (lost uint64, err error) {
-	for !isZero(b) { // a prepared segment ends in zeros
+	for !zeroed.All(b) { // a prepared segment ends in zeros
 		end, intact := measureFrame(b)
 		if !intact {
 			lost++

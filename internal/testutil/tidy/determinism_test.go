@@ -47,6 +47,7 @@ var simulated = []string{
 	"engine/routing",
 	"internal/secretbox",
 	"internal/statefile",
+	"internal/zeroed",
 	"engine/topicdir",
 	"cluster/transport/rpc",
 	"cluster/transport/wire",

@@ -20,13 +20,14 @@ NONE < env/vfs # a disk has no clock and no tasks, so it can be simulated below 
 NONE < internal/fifo, internal/minheap, internal/base, internal/invariant # generic containers, identifiers and assertions
 env/vfs, internal/base < internal/statefile # formats of small files
 env/vfs < internal/openfiles # descriptors are counted regardless of content
+env/vfs < internal/zeroed # every log tells a torn write from corruption by the same sign
 internal/base < internal/record # formats are fuzzed and read without an environment
 env/vfs < env # the seam between the queue and the OS or simulator
 env/vfs < env/vfs/vfstest # a conformance suite depends on no implementation
 env < env/envtest # a conformance suite depends on no implementation
 
-env, internal/record, internal/invariant < wal, segment # each log owns its files; siblings meet in dispatch and engine only
-env, internal/record, internal/invariant, internal/minheap < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
+env, internal/record, internal/invariant, internal/zeroed < wal, segment # each log owns its files; siblings meet in dispatch and engine only
+env, internal/record, internal/invariant, internal/zeroed, internal/minheap < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
 env < internal/pace # every rate limit shares it
 inflight, internal/pace, internal/minheap < engine/ledger # it decides what is due, and never reads a message
 NONE < internal/phrase # any layer can name the fields in its errors
