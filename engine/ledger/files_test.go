@@ -46,7 +46,7 @@ func lifeCycle(dir vfs.Dir) []fileStep {
 			}
 			return j.End().Sync(dir)
 		}},
-		{"verify", 3, func() error { _, err := Verify(dir, identity); return err }},
+		{"verify", 3, func() error { _, err := verify(dir, identity); return err }},
 		{"verify runs", 3, func() error { return VerifyRuns(dir, run) }},
 		{"load", 3, func() error { return m.Load(dir) }},
 		{"later chunk", 3, func() error { return WriteChunk(dir, id, 9, sent[9:]) }},

@@ -5,21 +5,6 @@ import "narad/env/vfs"
 // QuarantineSuffix is appended to the names of the files that [Quarantine] takes out of use.
 const QuarantineSuffix = ".quarantined"
 
-// Verify reads the journal in dir and every entry that it still needs from its runs. Errors are as
-// for [Read].
-func Verify(dir vfs.Dir, identity uint64) (Report, error) {
-	s, report, err := Read(dir, identity)
-	if err != nil {
-		return report, err
-	}
-	for _, err := range s.All(dir) {
-		if err != nil {
-			return report, err
-		}
-	}
-	return report, nil
-}
-
 // Quarantine takes a damaged ledger out of use. It durably renames the journal in dir and then its
 // runs, replacing any files from an earlier quarantine. The journal is renamed first, so a crash
 // leaves either the whole ledger, or only runs that no journal refers to. No engine may be using

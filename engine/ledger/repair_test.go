@@ -6,9 +6,25 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env/vfs"
 	"narad/inflight"
 	"narad/sim/disk"
 )
+
+// verify reads the journal in dir and every entry that it still needs from its runs. Errors are as
+// for Read.
+func verify(dir vfs.Dir, identity uint64) (Report, error) {
+	s, report, err := Read(dir, identity)
+	if err != nil {
+		return report, err
+	}
+	for _, err := range s.All(dir) {
+		if err != nil {
+			return report, err
+		}
+	}
+	return report, nil
+}
 
 // A power loss during a quarantine leaves the whole ledger or none, and one after it leaves none.
 func TestQuarantineSurvivesCrashes(t *testing.T) {
@@ -17,7 +33,7 @@ func TestQuarantineSurvivesCrashes(t *testing.T) {
 		for image := range d.Crashes(64) {
 			dir, err := disk.FS(image).OpenRoot("p", false)
 			require.NoError(t, err)
-			report, err := Verify(dir, identity)
+			report, err := verify(dir, identity)
 			require.NoError(t, err)
 			found = found || report.Found
 		}

@@ -21,7 +21,6 @@ type SnapshotContents struct {
 	Store    [16]byte
 	Sequence uint64 // the last change it contains
 	Topics   []Topic
-	Users    int
 }
 
 // DecodeSnapshot decodes a snapshot file. The error is a *[CorruptError].
@@ -30,9 +29,7 @@ func DecodeSnapshot(b []byte) (SnapshotContents, error) {
 	if err != nil {
 		return SnapshotContents{}, err
 	}
-	return SnapshotContents{
-		Store: store, Sequence: s.sequence, Topics: copyTopics(s), Users: len(s.users),
-	}, nil
+	return SnapshotContents{Store: store, Sequence: s.sequence, Topics: copyTopics(s)}, nil
 }
 
 func copyTopics(s *State) []Topic {
@@ -55,11 +52,9 @@ type JournalContents struct {
 // JournalChange is one change in a journal.
 type JournalChange struct {
 	At       int64 // byte offset of the entry
-	Size     int64 // size of the entry in bytes
 	Sequence uint64
 	Op       string // one of the operations in the package documentation
 	Topic    Topic  // only the fields in the entry; the name is empty for a user change
-	User     string // the user's name, for a user change
 }
 
 // DecodeJournal decodes a journal file and calls visit for each change. Any bytes after End are a
@@ -88,12 +83,9 @@ func DecodeJournal(b []byte, visit func(JournalChange)) (JournalContents, error)
 		if err != nil {
 			return j, &CorruptError{journalName, j.End, err.Error()}
 		}
-		seen := JournalChange{At: j.End, Size: int64(size), Sequence: sequence, Op: c.Op}
+		seen := JournalChange{At: j.End, Sequence: sequence, Op: c.Op}
 		if c.Topic != nil {
 			seen.Topic = *c.Topic
-		}
-		if c.User != nil {
-			seen.User = c.User.Name
 		}
 		visit(seen)
 		j.Last = sequence

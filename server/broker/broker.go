@@ -160,9 +160,6 @@ func (b *Broker) Done() <-chan struct{} { return b.stopping.Done() } // unsimula
 // Secured reports whether requests need credentials.
 func (b *Broker) Secured() bool { return b.opts.Users != nil }
 
-// Clustered reports whether the node may have peers, so that a call may wait for one.
-func (b *Broker) Clustered() bool { return b.clustered }
-
 // Producing returns the number of produces in flight.
 func (b *Broker) Producing() int64 { return b.producing.Load() }
 

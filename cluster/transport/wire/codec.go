@@ -151,15 +151,6 @@ func Bytes[T ~[]byte](c *Codec, v *T) {
 	}
 }
 
-// Fixed encodes or decodes a fixed-size byte array, with no length prefix.
-func Fixed(c *Codec, v []byte) {
-	if c.decoding {
-		copy(v, c.take(len(v)))
-	} else {
-		c.data = append(c.data, v...)
-	}
-}
-
 // List encodes or decodes a count followed by each item. The decoder rejects more than limit items.
 func List[T any](c *Codec, v *[]T, limit int, item func(*Codec, *T)) {
 	n := c.length(len(*v))

@@ -13,7 +13,6 @@ type everything struct {
 	small    int32
 	large    uint64
 	flag     bool
-	id       [2]byte
 	names    []string
 	optional time.Duration
 }
@@ -22,7 +21,6 @@ func (m *everything) Fields(c *Codec) {
 	Int(c, &m.small)
 	Int(c, &m.large)
 	Bool(c, &m.flag)
-	Fixed(c, m.id[:])
 	List(c, &m.names, 2, String)
 	if c.More(m.optional != 0) {
 		Int(c, &m.optional)
@@ -30,19 +28,19 @@ func (m *everything) Fields(c *Codec) {
 }
 
 var _ = sample("everything",
-	&everything{-1, math.MaxUint64, true, [2]byte{1, 2}, []string{"", "b"}, time.Second})
+	&everything{-1, math.MaxUint64, true, []string{"", "b"}, time.Second})
 
 func TestMalformedMessagesAreRefused(t *testing.T) {
-	good := []byte{0, 0, 0, 1, 2, 2, 2, 'a'}
-	require.Equal(t, good, Append(nil, &everything{id: [2]byte{1, 2}, names: []string{"a"}}))
+	good := []byte{0, 0, 0, 2, 2, 'a'}
+	require.Equal(t, good, Append(nil, &everything{names: []string{"a"}}))
 	for n := range good {
 		require.ErrorIs(t, Decode(good[:n], &everything{}), ErrMalformed, "%d bytes", n)
 	}
 	for name, b := range map[string][]byte{
-		"a number above 32 bits": {0x80, 0x80, 0x80, 0x80, 0x10, 0, 0, 1, 2, 0},
-		"a third truth value":    {0, 0, 2, 1, 2, 0},
-		"a negative count":       {0, 0, 0, 1, 2, 1},
-		"too many items":         {0, 0, 0, 1, 2, 6, 0, 0, 0},
+		"a number above 32 bits": {0x80, 0x80, 0x80, 0x80, 0x10, 0, 0, 0},
+		"a third truth value":    {0, 0, 2, 0},
+		"a negative count":       {0, 0, 0, 1},
+		"too many items":         {0, 0, 0, 6, 0, 0, 0},
 	} {
 		require.ErrorIs(t, Decode(b, &everything{}), ErrMalformed, name)
 	}
