@@ -1,6 +1,7 @@
 package committer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -81,15 +82,9 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.Interval == 0 {
-		o.Interval = DefaultInterval
-	}
-	if o.Tick == 0 {
-		o.Tick = maxTick
-	}
-	if o.MaxOpen == 0 {
-		o.MaxOpen = DefaultMaxOpen
-	}
+	o.Interval = cmp.Or(o.Interval, DefaultInterval)
+	o.Tick = cmp.Or(o.Tick, maxTick)
+	o.MaxOpen = cmp.Or(o.MaxOpen, DefaultMaxOpen)
 	if o.Event == nil {
 		o.Event = func(Event) {}
 	}

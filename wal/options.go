@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -53,18 +54,10 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.SegmentBytes == 0 {
-		o.SegmentBytes = 64 << 20
-	}
-	if o.BatchBytes == 0 {
-		o.BatchBytes = 4 << 20
-	}
-	if o.CheckpointSync == 0 {
-		o.CheckpointSync = 250 * time.Millisecond
-	}
-	if o.IdleRollBytes == 0 {
-		o.IdleRollBytes = 1 << 20
-	}
+	o.SegmentBytes = cmp.Or(o.SegmentBytes, 64<<20)
+	o.BatchBytes = cmp.Or(o.BatchBytes, 4<<20)
+	o.CheckpointSync = cmp.Or(o.CheckpointSync, 250*time.Millisecond)
+	o.IdleRollBytes = cmp.Or(o.IdleRollBytes, 1<<20)
 	if o.OnDurable == nil {
 		o.OnDurable = func() {}
 	}

@@ -90,8 +90,7 @@ func (r *replicaFile) load() error {
 	if err == nil {
 		r.state, err = r.pages.loadState(r.at.sequence)
 	}
-	var newer *newerError
-	if errors.As(err, &newer) {
+	if _, ok := errors.AsType[*newerError](err); ok {
 		return fmt.Errorf("%s: %w", r.pages.path, err)
 	}
 	if err != nil {

@@ -36,8 +36,7 @@ func (e *BrokenError) Unwrap() []error {
 
 // publicCause returns the part of err that clients may see.
 func publicCause(err error) error {
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno
 	}
 	if errors.Is(err, errStalled) {

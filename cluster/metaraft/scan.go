@@ -208,8 +208,7 @@ func (s *recoveryScan) needsRestore() bool { return s.newest().Index > s.replica
 // withoutReplica arranges for the replica to be rebuilt from the latest snapshot and the log after
 // it. Without a snapshot the log must be complete, which checkConsistent verifies.
 func (s *recoveryScan) withoutReplica(snaps *snapshotStore, damage error) error {
-	var corrupt *metastore.CorruptError
-	if !errors.As(damage, &corrupt) {
+	if _, ok := errors.AsType[*metastore.CorruptError](damage); !ok {
 		return damage
 	}
 	if len(s.snapshots) > 0 {

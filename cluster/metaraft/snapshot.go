@@ -342,8 +342,7 @@ func (s *snapshot) Persist(sink hraft.SnapshotSink) error {
 	c := s.fsm.counts
 	if err != nil {
 		s.fsm.snapshots.failed(err)
-		var corrupt *metastore.CorruptError
-		if errors.As(err, &corrupt) {
+		if _, ok := errors.AsType[*metastore.CorruptError](err); ok {
 			s.fsm.fail(err)
 		}
 		return err

@@ -69,8 +69,7 @@ func Open(dataDir string, c Config) (*Store, error) {
 		return s, nil
 	}
 	if err := s.awaitCaughtUp(s.config.OpenTimeout); err != nil {
-		var broken *BrokenError
-		if errors.As(err, &broken) {
+		if broken, ok := errors.AsType[*BrokenError](err); ok {
 			err = broken.Cause // the cause names the file
 		}
 		return nil, errors.Join(fmt.Errorf("open metastore: %w", err), s.Close())

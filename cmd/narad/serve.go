@@ -339,8 +339,7 @@ func expandHome(dir string) (string, error) {
 
 // cause returns the error without its path.
 func cause(err error) error {
-	var path *fs.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		return path.Err
 	}
 	return err

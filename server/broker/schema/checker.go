@@ -244,8 +244,7 @@ func (c *Checker) notRun(err error) error {
 
 // reasonFor returns the metric label for the result of a check; see [Observer].
 func reasonFor(err error) string {
-	var refused *Error
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*Error](err); ok {
 		return string(refused.Reason)
 	}
 	return ""

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"cmp"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -58,12 +59,8 @@ func (c *Config) SetDefaults() {
 	if c.DiskSpace == nil {
 		c.DiskSpace = askSpace
 	}
-	if c.CommitInterval == 0 {
-		c.CommitInterval = time.Second
-	}
-	if c.TickInterval == 0 {
-		c.TickInterval = 100 * time.Millisecond
-	}
+	c.CommitInterval = cmp.Or(c.CommitInterval, time.Second)
+	c.TickInterval = cmp.Or(c.TickInterval, 100*time.Millisecond)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -113,8 +113,7 @@ var slotEncodings = map[byte]string{1: "bitmap", 2: "runs"}
 
 // slotReason says in plain words why a slot is unusable.
 func slotReason(err error) string {
-	var c *committer.CorruptError
-	if errors.As(err, &c) {
+	if c, ok := errors.AsType[*committer.CorruptError](err); ok {
 		err = c.Cause
 	}
 	switch {

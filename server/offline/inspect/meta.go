@@ -187,8 +187,7 @@ func (x *inspector) journalFile(n *Node, b []byte) {
 func (x *inspector) metaDamage(n *Node, err error) {
 	n.Summary = "damaged"
 	at, why := int64(0), err.Error()
-	var c *metastore.CorruptError
-	if errors.As(err, &c) {
+	if c, ok := errors.AsType[*metastore.CorruptError](err); ok {
 		at, why = c.Offset, c.Why
 	}
 	x.damage(n, at, 0, "metastore", why, effectMeta, adviceMeta)
