@@ -69,8 +69,8 @@ type Topic struct {
 	// AckSpan is how far beyond a partition's oldest open message a plain topic can deliver: the
 	// sum of its caps on leases and on messages acked ahead. Leave it 0 for the default caps.
 	AckSpan int `json:"ack_span,omitempty"`
-	// MaxInFlight and MaxAckedAhead are those caps, or 0 for none. Paused says that the topic or its
-	// link is paused. Only a Complete history needs them.
+	// MaxInFlight and MaxAckedAhead are those caps, or 0 for none. Paused says that the topic or
+	// its link is paused. Only a Complete history needs them.
 	MaxInFlight   int  `json:"max_in_flight,omitempty"`
 	MaxAckedAhead int  `json:"max_acked_ahead,omitempty"`
 	Paused        bool `json:"paused,omitempty"`
