@@ -225,11 +225,11 @@ func (q *Queue) receiveSQS(
 	got := c.doSQS(t, "ReceiveMessage", request).Messages
 	c.checkLeases()
 
+	if r.Cancelled() && c.status != http.StatusOK { // nobody reads this response
+		return nil, cmp.Or(c.err, private.ErrCancelled)
+	}
 	err := c.err
 	if errors.Is(err, engine.ErrEmpty) {
-		if r.Cancelled() {
-			return nil, err // nobody reads this response
-		}
 		err = nil
 	}
 	if c.succeededSQS(err) {
