@@ -1,6 +1,8 @@
 package skew
 
 import (
+	"math"
+
 	"narad/engine/routing"
 	"narad/internal/statefile"
 )
@@ -76,6 +78,11 @@ func (b *Bounds) JournalClockMs(nowMs int64) int64 { return nowMs - b.Journal.Ah
 type Bound struct {
 	Term    uint64 `json:"term"`
 	AheadMs int64  `json:"ahead_ms"`
+
+	// cutMs is how far the age of the last reading has lowered AheadMs, if that could not be
+	// measured. The age says nothing about the next reading: a replay may begin before a clock was
+	// set back, with readings that seem to lie in the future.
+	cutMs int64
 }
 
 // observe updates b for a reading of the leader's clock, and reports whether b has changed. ageMs
@@ -86,12 +93,16 @@ func (b *Bound) observe(from routing.Clock, ageMs int64) bool {
 	case sameTerm && from.Measured:
 		ahead = max(ahead, b.AheadMs) // the leader may have set its clock since the reading
 	case sameTerm:
-		ahead = b.AheadMs
+		ahead = b.AheadMs + b.cutMs
+	}
+	b.cutMs = 0
+	if !from.Measured && ahead > ageMs {
+		b.cutMs = min(ahead, math.MaxInt64/2) - ageMs // an unknown clock must not overflow
 	}
 	ahead = min(ahead, ageMs) // the reading was taken in the past, so its age bounds the skew
 	if from.Term == b.Term && isSlack(ahead-b.AheadMs) {
 		return false
 	}
-	*b = Bound{from.Term, ahead}
+	b.Term, b.AheadMs = from.Term, ahead
 	return true
 }
