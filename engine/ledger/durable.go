@@ -70,7 +70,7 @@ func (l *Ledger) SaveLeases(table *inflight.Table, adoptedAreRemote bool) {
 			continue
 		}
 		e.remote = e.remote || e.adopted && adoptedAreRemote
-		e.confirmed = false
+		e.confirmed, e.saved = false, l.isSaved(offset)
 		l.open[offset] = e
 		if _, stored := l.leases[offset]; e.remote && !stored {
 			lease, _ := table.Lookup(offset)
@@ -157,6 +157,7 @@ func (l *Ledger) resume(e Entry, lease Lease) bool {
 		adopted:    lease.VisibilityMs == 0,
 		remote:     true,
 		confirmed:  lease.Confirmed,
+		saved:      e.FirstMs == 0,
 		holdsPlace: l.isKeyed(e.Line),
 	}
 	if l.isKeyed(e.Line) {

@@ -67,7 +67,7 @@ func (l *Ledger) SetVisibility(offset int64, visibility time.Duration) {
 // another process.
 func (l *Ledger) Offer(offset int64, remote bool) {
 	if e := l.open[offset]; !e.adopted {
-		e.offered, e.remote = true, remote
+		e.offered, e.remote, e.saved = true, remote, false
 		l.open[offset] = e
 	}
 }
@@ -87,6 +87,9 @@ func (l *Ledger) Confirm(offset int64) {
 
 // Confirmed reports whether [Ledger.Confirm] has taken effect for an offset's lease.
 func (l *Ledger) Confirmed(offset int64) bool { return l.open[offset].confirmed }
+
+// Saved reports whether an offset's lease has been through a stop or a move by [Ledger.SaveLeases].
+func (l *Ledger) Saved(offset int64) bool { return l.open[offset].saved }
 
 // Adopted reports whether an offset's lease is older than the ledger.
 func (l *Ledger) Adopted(offset int64) bool { return l.open[offset].adopted }

@@ -148,7 +148,9 @@ func (p *Partition) confirm(h inflight.Handle, op private.AckOp) error {
 		if (short || late) && !l.Confirmed(h.Offset) {
 			effect = p.restart(lease, length, now)
 		}
-		if op == private.OpConfirm {
+		// A confirmation that a stop or a move has delayed says nothing about the consumer's ack,
+		// which may have been refused meanwhile.
+		if op == private.OpConfirm && !l.Saved(h.Offset) {
 			p.confirmLocked(h)
 		}
 		return true, effect

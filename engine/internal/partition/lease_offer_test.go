@@ -73,6 +73,19 @@ func TestRemoteLeaseOutlastsGracefulStops(t *testing.T) {
 	})
 }
 
+// RTY-08: the stop may have refused the worker's ack, whenever the confirmation arrives.
+func TestLateConfirmationMakesNoFailure(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		d := l.offer()
+		l.close()
+		l.mustBoot()
+		l.apply(d, private.Action{Op: private.OpConfirm})
+		require.Equal(t, 1, l.consumeAfter(l.w.Now(), time.Minute-100*time.Millisecond).DeliveryCount)
+	})
+}
+
 // RTY-17
 func TestLeaseFromBeforeTrackingOutlastsGracefulStops(t *testing.T) {
 	for _, remote := range []bool{true, false} {
