@@ -308,13 +308,15 @@ func (h *recorder) unsent(ds []*engine.Delivery) {
 }
 
 // loseConsumes records the consumes that end with n's process. Leases on a single node end with it
-// too, unless they are durable.
+// too, unless they are durable. But one may have run out and failed while its consume was stalled.
 func (n *node) loseConsumes() {
 	h := n.history
 	var lost []history.Call
 	for _, calls := range n.consuming { // order-free: they are sorted below
 		for _, c := range calls {
-			if kind := h.current[c.Topic].Kind; h.Nodes > 1 && kind != "" || kind == history.DurableLeases || kind == history.Ordered {
+			kind := h.current[c.Topic].Kind
+			mayHaveFailed := c.Embedded && kind == history.Tracked
+			if h.Nodes > 1 && kind != "" || kind == history.DurableLeases || kind == history.Ordered || mayHaveFailed {
 				c.Start, c.End, c.Outcome, c.Pinned, c.Partition = h.now(), h.now(), history.Unknown, false, 0
 				lost = append(lost, c)
 			}

@@ -237,6 +237,10 @@ func (n *node) recordEvent(v engine.Event) {
 		n.endFault(openFault{what: moving, key: v.Key})
 		n.recordMove(v.Key)
 		n.served = slices.DeleteFunc(n.served, func(p history.Partition) bool { return p == partitionOf(v.Key) })
+	case event.TopicPurged:
+		n.stopServing(v.Topic.Name)
+	case event.TopicDeleted:
+		n.stopServing(v.Name)
 	case event.PartitionArrived:
 		a := v.Assignment
 		p := promotion{v.Key, v.Incarnation, a.TruncatedIn}
@@ -265,6 +269,12 @@ func (n *node) recordEvent(v engine.Event) {
 
 func partitionOf(key engine.Key) history.Partition {
 	return history.Partition{Topic: key.Topic, Index: int(key.Partition)}
+}
+
+// stopServing forgets the partitions of an incarnation that has ended. Those of the next one may
+// have other owners.
+func (n *node) stopServing(topic string) {
+	n.served = slices.DeleteFunc(n.served, func(p history.Partition) bool { return p.Topic == topic })
 }
 
 func (n *node) recordMove(key engine.Key) {
