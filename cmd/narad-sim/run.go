@@ -121,7 +121,7 @@ func (f *runFlags) validate(set *pflag.FlagSet) (err error) {
 }
 
 func (f *runFlags) run() int {
-	files, scenarios, err := readScenarios(f.paths)
+	files, err := findScenarios(f.paths)
 	switch {
 	case err != nil:
 		return cannotRun(err)
@@ -138,9 +138,9 @@ func (f *runFlags) run() int {
 		if len(files) > 1 {
 			fmt.Printf("==> %s\n", f.file)
 		}
-		v, failure, err := f.play(scenarios[i])
+		v, failure, err := f.play()
 		switch {
-		case err != nil && len(files) == 1:
+		case err != nil && len(files) == 1 && f.junit == "":
 			return cannotRun(err)
 		case err != nil: // it must not hide the verdicts of the others
 			cannotRun(err)
@@ -169,9 +169,9 @@ func (f *runFlags) run() int {
 	return all.write(os.Stdout)
 }
 
-// readScenarios parses the given files, and the *.txt files below the given directories. Each
+// findScenarios returns the given files, and the *.txt files below the given directories. Each
 // directory must have one, or a misspelled name would pass.
-func readScenarios(paths []string) (files []string, all []*scenario.Scenario, err error) {
+func findScenarios(paths []string) (files []string, err error) {
 	for _, root := range paths {
 		if info, err := os.Stat(root); err != nil || !info.IsDir() {
 			files = append(files, root)
@@ -186,28 +186,25 @@ func readScenarios(paths []string) (files []string, all []*scenario.Scenario, er
 			return err
 		})
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		if len(files) == before {
-			return nil, nil, fmt.Errorf("%s has no scenario, which is a file named *.txt", root)
+			return nil, fmt.Errorf("%s has no scenario, which is a file named *.txt", root)
 		}
 	}
-	for _, file := range files {
-		text, err := textfile.ReadFile(file, maxScenarioBytes)
-		if err != nil {
-			return nil, nil, err
-		}
-		s, err := scenario.Parse(file, string(text))
-		if err != nil {
-			return nil, nil, err
-		}
-		all = append(all, s)
-	}
-	return files, all, nil
+	return files, nil
 }
 
-// play plays one scenario. If that fails, it also returns all that it has printed.
-func (f *runFlags) play(s *scenario.Scenario) (verdict, *junitFailure, error) {
+// play plays f.file. If that fails, it also returns all that it has printed.
+func (f *runFlags) play() (verdict, *junitFailure, error) {
+	text, err := textfile.ReadFile(f.file, maxScenarioBytes)
+	if err != nil {
+		return verdict{}, nil, err
+	}
+	s, err := scenario.Parse(f.file, string(text))
+	if err != nil {
+		return verdict{}, nil, err
+	}
 	var printed strings.Builder
 	start, answer := time.Now(), f.explore
 	if f.single {

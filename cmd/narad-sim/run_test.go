@@ -44,12 +44,15 @@ func TestRunDirectory(t *testing.T) {
 	require.Equal(t, exitOK, run())
 	add("a.txt", "expect nothing")
 	require.Equal(t, exitFailed, run())
+	add("c.txt", "powerloss")
+	require.Equal(t, exitFailed, run())
 
 	text, err := os.ReadFile(junit)
 	require.NoError(t, err)
 	var suite junitSuite
 	require.NoError(t, xml.Unmarshal(text, &suite))
-	require.Len(t, suite.Cases, 2)
+	require.Len(t, suite.Cases, 3)
+	require.Contains(t, suite.Cases[2].Failure.Text, "c.txt:4")
 	require.Contains(t, suite.Cases[0].Failure.Text, "a.txt --seed")
 	require.Nil(t, suite.Cases[1].Failure)
 }

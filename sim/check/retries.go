@@ -177,9 +177,6 @@ func (n *Node) Sent(ds []*engine.Delivery) {
 	}
 }
 
-// IsIdempotent reports whether a message's retries must be dropped.
-func (m *Messages) IsIdempotent(id int) bool { return m.list[id].tracked.idempotent }
-
 // Redriving records that a node is about to produce a dead letter of topic from to its source.
 func (n *Node) Redriving(id int, from string, to string, incarnation base.Incarnation) {
 	a := &n.Messages.list[id].tracked

@@ -50,11 +50,9 @@ const (
 const (
 	UndoneAck          Deviation = "acked message delivered again"
 	LongerAckWindow    Deviation = "longer ack window"
-	LostLease          Deviation = "lost lease"
 	UncountedFailure   Deviation = "uncounted failure"
 	LowerDeliveryCount Deviation = "lower delivery count"
 	LapsedHold         Deviation = "lapsed hold"
-	MissingToken       Deviation = "missing token"
 )
 
 // Deviations in time.
@@ -115,7 +113,6 @@ const (
 const (
 	UncheckedDuplicate Deviation = "unchecked duplicate"
 	UncheckedChildCopy Deviation = "unchecked copy in a child"
-	UncheckedDelivery  Deviation = "unchecked delivery"
 	UncheckedReplay    Deviation = "unchecked replay"
 	UncheckedSupply    Deviation = "unchecked size and fairness of a response"
 	UncheckedFiles     Deviation = "unchecked files"
@@ -167,24 +164,21 @@ const (
 
 // Faults of disks.
 const (
-	DiskFault       Cause = "disk errors"
-	DiskFull        Cause = "full disk"
-	DiskHung        Cause = "hung disk"
-	DiskSlow        Cause = "slow disk"
-	LyingDisk       Cause = "lying disk"
-	Damage          Cause = "damaged file"
-	bitRot          Cause = "bit rot or garbage"
-	tamperedFiles   Cause = "files changed from outside"
-	volumeDestroyed Cause = "volume destroyed"
-	spillFailed     Cause = "spill failed"
+	DiskFault     Cause = "disk errors"
+	DiskFull      Cause = "full disk"
+	DiskHung      Cause = "hung disk"
+	DiskSlow      Cause = "slow disk"
+	LyingDisk     Cause = "lying disk"
+	Damage        Cause = "damaged file"
+	bitRot        Cause = "bit rot or garbage"
+	tamperedFiles Cause = "files changed from outside"
+	spillFailed   Cause = "spill failed"
 )
 
 // Causes of reroutes and second copies.
 const (
 	failing                Cause = "3 s of failed commits"
 	lostResponseAndFailing Cause = "lost response, 3 s of failed commits"
-	lostResponseAndDead    Cause = "lost response, owner marked dead"
-	lateWrite              Cause = "an abandoned commit arrived late"
 	reroutedRecord         Cause = "record rerouted or set aside"
 	firstCopyGone          Cause = "first copy damaged or removed"
 	firstCopyReclaimed     Cause = "first copy deleted before the limits were raised"
@@ -209,12 +203,10 @@ const (
 	LastRaftFile     Cause = "last file of a log that gets no more entries"
 	topicRemoved     Cause = "topic deleted or purged"
 	topicReplaced    Cause = "provisional message, topic replaced"
-	targetRemoved    Cause = "dead-letter or redrive target deleted or purged"
 	targetUnlinked   Cause = "dead-letter topic unlinked"
 	targetReplaced   Cause = "dead-letter topic replaced"
 	partitionsAdded  Cause = "partitions added"
 	parentGrown      Cause = "partitions added to the parent"
-	retentionEnded   Cause = "retention"
 	retentionRaised  Cause = "retention just raised"
 	leaseAlmostOver  Cause = "received at the end of its lease"
 	leaseInterrupted Cause = "lease interrupted by a stop or a move"

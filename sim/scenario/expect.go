@@ -144,6 +144,9 @@ func (p *parser) expect(st *Step, args []string) error {
 		e.claim, e.holds = c.name, func(got *Result) bool { return c.holds(st, got) }
 		return p.arguments(word{name: "expect " + c.name, args: c.args}, st, args[1:])
 	}
+	if len(args) > 1 && args[0] == "not" && slices.Contains(known, "not-"+args[1]) {
+		return fmt.Errorf(`unknown expectation "not"; did you mean "not-%s"?`, args[1])
+	}
 	for _, status := range args {
 		if err := spell.Check("expectation", status, known); err != nil {
 			return err

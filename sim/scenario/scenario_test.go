@@ -239,6 +239,7 @@ func TestMistakes(t *testing.T) {
 		"sleep 5":                                 "not a duration",
 		"sleep":                                   "sleep DURATION",
 		"nodes 3":                                 "before the first step",
+		"expect not delivered first":              `did you mean "not-delivered"?`,
 		"expect deliverd first":                   `did you mean "delivered"?`,
 		"expect only first":                       "must follow a consume",
 		"produce orders first --key k":            "flags of line 2",
