@@ -143,8 +143,12 @@ func (ck *quietChecker) retries(v engine.Event) {
 	case dispatch.DestinationHung:
 		ck.cancelRetry(v.Key) // the commit was retried and is still in progress
 	case dispatch.Stored:
-		delete(ck.cycle.failed, v.Key)
+		if ck.World.Current().Name() != "spill log" { // its commits have a backoff of their own
+			delete(ck.cycle.failed, v.Key)
+		}
 	case dispatch.Spilled:
+		ck.cancelRetry(v.Key)
+	case dispatch.SpillEnded:
 		delete(ck.cycle.failed, v.Key)
 	}
 }
