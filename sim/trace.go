@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"fmt"
 	"time"
 
@@ -205,5 +206,6 @@ func (w *World) notef(l Line, format string, args ...any) {
 	w.line = fmt.Appendf(w.line[:0], "%14.9f %-24s ", float64(w.now)/1e9, who)
 	w.line = fmt.Appendf(w.line, format, args...)
 	w.line = append(w.line, '\n')
-	w.options.Log.Write(w.line)
+	// Events may hold raw bytes, for which grep would take the whole log as binary.
+	w.options.Log.Write(bytes.ToValidUTF8(bytes.ReplaceAll(w.line, []byte{0}, []byte("?")), []byte("?")))
 }
