@@ -90,7 +90,11 @@ func (w *Workers) Check(realTime bool, destroyed func(payload string) bool) Jobs
 		})
 	}
 	for _, j := range w.jobs {
-		excused := !realTime && mayExpireLeases(during(j.sent, j.died))
+		since := j.sent // only the last failure is judged here; checkAttempts judges the others
+		if n := len(j.attempts); n > 0 {
+			since = j.attempts[n-1].began
+		}
+		excused := !realTime && mayExpireLeases(during(since, j.died))
 		switch {
 		case j.letter == nil:
 			if j.accepted && !j.has(completed) && !destroyed(j.payload) {

@@ -36,19 +36,22 @@ func TestJobRules(t *testing.T) {
 		faults []history.Fault
 		want   string // part of the violation
 	}{
-		"released":                {tries: []try{{1, interrupted}, {1, completed}}},
-		"never completed":         {tries: []try{{1, interrupted}}, want: "neither completed"},
-		"blamed for a deploy":     {tries: blamed, want: "counts a failure"},
-		"blamed before it ran":    {tries: []try{{2, completed}}, want: "counts a failure"},
-		"blamed, owner frozen":    {tries: blamed, faults: freeze, want: "counts a"},
-		"blamed, owner cut off":   {tries: blamed, faults: cut},
-		"blamed, an earlier cut":  {tries: blamed, faults: fault(history.Cut, "a", s), want: "counts a"},
-		"blamed, two at once":     {tries: blamed, faults: twoFrozen(12 * s)},
-		"blamed, two in turn":     {tries: blamed, faults: twoFrozen(14 * s), want: "counts a"},
-		"repeated":                {tries: ranTwice, want: "ran again"},
-		"repeated, owner frozen":  {tries: ranTwice, faults: freeze},
-		"broken":                  {flaw: panics, tries: failedOnce, letter: explained},
-		"broken, without a text":  {flaw: panics, tries: failedOnce, letter: expired, want: "lacks"},
+		"released":               {tries: []try{{1, interrupted}, {1, completed}}},
+		"never completed":        {tries: []try{{1, interrupted}}, want: "neither completed"},
+		"blamed for a deploy":    {tries: blamed, want: "counts a failure"},
+		"blamed before it ran":   {tries: []try{{2, completed}}, want: "counts a failure"},
+		"blamed, owner frozen":   {tries: blamed, faults: freeze, want: "counts a"},
+		"blamed, owner cut off":  {tries: blamed, faults: cut},
+		"blamed, an earlier cut": {tries: blamed, faults: fault(history.Cut, "a", s), want: "counts a"},
+		"blamed, two at once":    {tries: blamed, faults: twoFrozen(12 * s)},
+		"blamed, two in turn":    {tries: blamed, faults: twoFrozen(14 * s), want: "counts a"},
+		"repeated":               {tries: ranTwice, want: "ran again"},
+		"repeated, owner frozen": {tries: ranTwice, faults: freeze},
+		"broken":                 {flaw: panics, tries: failedOnce, letter: explained},
+		"broken, without a text": {flaw: panics, tries: failedOnce, letter: expired, want: "lacks"},
+		"healthy, dead, an old cut": {
+			tries: []try{{1, interrupted}, {1, lostLease}}, letter: expired, faults: cut, want: "healthy",
+		},
 		"healthy, dead, a freeze": {letter: expired, faults: freeze, want: "healthy"},
 	} {
 		j := &job{flaw: c.flaw, sent: 9 * s, accepted: true, letter: c.letter, died: time.Minute}
