@@ -189,7 +189,7 @@ func (c *Replicas) Shipped(child string, id int, payload []byte) error {
 		return model.Violate("REP-03", "message %d was refused, but has reached %s", model.MessageID(id), child)
 	}
 	seen := &m.copies[c.child(child)]
-	if seen.settled && m.allSeen && c.NoFailover && m.ID == "" {
+	if seen.settled && m.attempts == 1 && m.allSeen && c.NoFailover && m.ID == "" {
 		return model.Violate("REP-04", "the remote child got message %d again without any failure", model.MessageID(id))
 	}
 	seen.settled = true

@@ -67,10 +67,14 @@ func (n *node) site() string {
 // next returns the node for a client's next call, given that its last call went to n.
 func (n *node) next() *node {
 	r := n.run
-	if r.cluster != nil && (n.engine == nil || !r.staying && percent(r.w, r.plan.Cluster.Roam)) {
-		return r.anyNode()
+	moves := r.cluster != nil && (n.engine == nil || !r.staying && percent(r.w, r.plan.Cluster.Roam))
+	switch {
+	case !moves:
+		return n
+	case r.stopping: // a script's deadline leaves no time for a call to a node that it keeps down
+		return r.runningNode()
 	}
-	return n
+	return r.anyNode()
 }
 
 // anyPeer picks a node that has the same topics as n.

@@ -169,6 +169,15 @@ func (r *run) present() []*node {
 
 func (r *run) anyNode() *node { return pick(r.w, r.present()...) }
 
+// runningNode picks a node that is up, if there is one.
+func (r *run) runningNode() *node {
+	up := slices.DeleteFunc(r.present(), func(n *node) bool { return n.engine == nil })
+	if len(up) == 0 {
+		return r.anyNode()
+	}
+	return pick(r.w, up...)
+}
+
 // sites returns a node for each set of topics: every single node, or any member of the cluster.
 func (r *run) sites() []*node {
 	if r.cluster != nil {

@@ -285,15 +285,6 @@ func (r *replicasRun) sweep() bool {
 // missing describes the first accepted message that the plan's topics still owe, or returns "".
 func (r *replicasRun) missing() string { return r.history.missing(topicNames(r.plan.Topics)...) }
 
-// runningNode picks a node that is up, if there is one.
-func (r *replicasRun) runningNode() *node {
-	up := slices.DeleteFunc(r.present(), func(n *node) bool { return n.engine == nil })
-	if len(up) == 0 {
-		return r.anyNode()
-	}
-	return pick(r.w, up...)
-}
-
 // leader returns the node that leads a group in the highest term, or nil.
 func (f *clusterRun) leader(number int) (leader *node, status cluster.GroupStatus) {
 	for _, n := range f.present() {
