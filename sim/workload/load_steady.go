@@ -195,12 +195,12 @@ func (s *steadyRun) keepUp() {
 		s.awaitDeliveries()
 		s.produce(pick(s.w, 1, 1, 40))
 	}
-	s.holdBack(s.pauseTopic)
 	// A child's delay starts again if the parent's commit times come from a clock that was ahead,
 	// so a link is paused only if the clocks agree.
 	if len(s.plan.Topics) > 1 && !s.plan.isSkewed() {
 		s.holdBack(s.pauseLink)
 	}
+	s.holdBack(s.pauseTopic) // second, since a child has no deadline soon after an edit of its parent
 	if s.w.Chance(1, 2) {
 		s.takeTurns()
 	}
@@ -328,6 +328,11 @@ func (s *steadyRun) holdBack(set func(n *clusternode.Node, paused bool) error) {
 	s.awaitDeliveries()
 	s.insist("pause", func(n *clusternode.Node) error { return set(n, true) })
 	s.produce(12)
+	if spec, at := s.plan.Topics[0], s.anyNode(); s.plan.Tracked.Delayed > 0 {
+		longest := at.newBatch(spec, 1)
+		longest[0].Delay = steadyDelay
+		at.produce(longest...)
+	}
 	s.e.Sleep(s.linkDelay + steadyDelay + time.Second)
 	s.insist("resume", func(n *clusternode.Node) error { return set(n, false) })
 	s.awaitDeliveries()
