@@ -27,7 +27,12 @@ func (dir inUseError) Error() string {
 // --data-dir, and calls run with the directory.
 func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command {
 	given := cmd.Flags().String("data-dir", "", "data directory of the stopped node (NARAD_DATA_DIR)")
-	cmd.Args = noArgs
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if err := noArgs(cmd, args); err != nil {
+			return usagef("%v; specify the data directory with --data-dir", err)
+		}
+		return nil
+	}
 	cmd.RunE = func(*cobra.Command, []string) error {
 		shown := cmp.Or(*given, os.Getenv("NARAD_DATA_DIR"))
 		if shown == "" {
