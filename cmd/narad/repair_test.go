@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,6 +22,7 @@ import (
 	"narad/internal/record"
 	"narad/internal/statefile"
 	"narad/internal/testutil/testsize"
+	"narad/server/offline/inspect"
 )
 
 // The messages of the topic in TestRepairLedger.
@@ -373,4 +375,61 @@ func TestRepairOwnershipList(t *testing.T) {
 	c.healthy(n)
 	c.produce(n, "jobs", own)
 	c.drain(n, "jobs")
+}
+
+// A log that has lost its end is one finding, which names the repair and is gone after it.
+func TestRepairLeavesNoDamage(t *testing.T) {
+	intact := volume{t, t.TempDir()}
+	p := startSmallLedger(t, intact.home)
+	require.Equal(t, exitOK, p.narad("topic", "add", "jobs", "--tracked").status)
+	p.storeJobs(client.Outgoing{Payload: []byte("a"), Delay: time.Hour},
+		client.Outgoing{Payload: []byte("b")}, client.Outgoing{Payload: []byte("c")})
+	for range 2 {
+		require.NoError(t, p.client().Ack(t.Context(), "jobs", p.next("jobs").Handle))
+	}
+	require.Equal(t, exitOK, p.narad("topic", "add", "plain").status)
+	require.Equal(t, exitOK, p.narad("pub", "plain", "a", "--partition=0").status)
+	require.NoError(t, p.client().Ack(t.Context(), "plain", p.next("plain").Handle))
+	p.stop()
+	intact.remove("reserve")
+
+	cut := func(v volume, name string) { v.write(name, v.read(name)[:len(v.read(name))-3]) }
+	plainLog := strings.Replace(jobsLog, "jobs", "plain", 1)
+	for name, c := range map[string]struct {
+		topic  string
+		damage func(volume)
+	}{
+		"below the ledger":   {"jobs", func(v volume) { cut(v, jobsLog) }},
+		"below the frontier": {"plain", func(v volume) { cut(v, plainLog) }},
+		"after a crash":      {"jobs", func(v volume) { cut(v, jobsLog); v.remove("clean") }},
+		"without bounds":     {"jobs", func(v volume) { cut(v, jobsLog); v.remove("topics/jobs/p00000/bounds") }},
+		"whole segment":      {"plain", func(v volume) { v.remove(plainLog) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			v := intact.clone(t)
+			c.damage(v)
+			r := narad("", "inspect", "--verify", "--json", v.path(""))
+			var report inspect.Report
+			require.NoError(t, json.Unmarshal([]byte(r.stdout), &report))
+			require.Len(t, report.Findings, 1)
+			require.Contains(t, report.Findings[0].Advice, "narad repair")
+
+			require.Contains(t, narad("", "repair", "-f", "--data-dir", v.path("")).stdout, "Repaired")
+			r = narad("", "inspect", "--verify", v.path(""))
+			require.Equal(t, exitOK, r.status, r.stdout)
+
+			// The new message reuses a settled offset. The old ones keep their ack and their delay.
+			p := startSmallLedger(t, v.home)
+			require.Equal(t, exitOK, p.narad("pub", c.topic, "new", "--partition=0").status)
+			require.Equal(t, "new", string(p.next(c.topic).Payload))
+			awaitDelayed(t, p.client(), 1)
+		})
+	}
+}
+
+func TestDirectoryAsArgumentNamesTheFlag(t *testing.T) {
+	r := narad("", "repair", t.TempDir())
+	require.Equal(t, exitUsage, r.status)
+	require.Contains(t, r.stderr, "--data-dir")
 }

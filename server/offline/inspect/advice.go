@@ -52,9 +52,10 @@ var (
 		"unconfirmed messages, or restore from a volume snapshot.")
 	adviceLost = manual("The server can still run. To get the messages back, " +
 		"stop it and restore the file from a volume snapshot.")
-	adviceNone   = manual("No action needed: the server rewrites the file.")
-	adviceState  = manual("The server can still run; expect some redeliveries.")
-	adviceLedger = remedy{
+	adviceRestore = manual("Stop the node and restore the file from a volume snapshot.")
+	adviceNone    = manual("No action needed: the server rewrites the file.")
+	adviceState   = manual("The server can still run; expect some redeliveries.")
+	adviceLedger  = remedy{
 		"Stop the node and run " + repairCommand + ". " +
 			`Messages that were acked above the frontier are then delivered again.`,
 		QuarantineLedger,

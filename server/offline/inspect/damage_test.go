@@ -346,3 +346,32 @@ func TestSearchGivesUpWhereTheServersDoes(t *testing.T) {
 	require.Contains(t, codes(r), "search-given-up")
 	require.NotContains(t, codes(r), "log-torn-tail")
 }
+
+// The recorded end of a log decides whether an incomplete last frame has cost messages.
+func TestIncompleteFrameAfterACleanStop(t *testing.T) {
+	m := fixture(t)
+	b := m.bytes(log2)
+	extra := m.with(log2, slices.Concat(b, b[:40]))
+	for _, c := range []struct {
+		files   *memory
+		code    string
+		outcome Outcome
+	}{
+		{extra, "log-tail-after-clean-stop", Clean},
+		{cut(m, log2, len(b)-1), "log-shorter-than-it-was", Damaged},
+		{extra.with("clean", nil), "log-tail-after-clean-stop", Damaged}, // no end is recorded
+	} {
+		for _, at := range []string{"/topics/orders", "/" + log2} {
+			r, err := c.files.run(at, Options{Verify: true})
+			require.NoError(t, err)
+			require.Equal(t, []string{c.code}, codes(r), at)
+			require.Equal(t, c.outcome, r.Outcome, "%s: %+v", at, r.Findings)
+		}
+	}
+}
+
+// The scan of a refused segment stops early, which does not show that the log has lost its end.
+func TestMisplacedFrameIsOneFinding(t *testing.T) {
+	m := fixture(t)
+	require.Equal(t, []string{"log-misplaced"}, codes(m.with(log2, m.bytes(log1)).verify()))
+}

@@ -50,6 +50,13 @@ func (x *inspector) damage(n *Node, at, length int64, code, what, effect string,
 	})
 }
 
+// refuse is like damage, for a reason why the server does not open a partition. Later checks then
+// leave out what it would do on opening it.
+func (x *inspector) refuse(n *Node, at, length int64, code, what, effect string, advice remedy) {
+	x.refused = true
+	x.damage(n, at, length, code, what, effect, advice)
+}
+
 func (x *inspector) warn(n *Node, at int64, code, what, effect string) {
 	x.add(n, Finding{Severity: SeverityWarning, Offset: at, Code: code, What: what, Effect: effect})
 }

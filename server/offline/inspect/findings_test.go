@@ -78,7 +78,7 @@ func TestFindings(t *testing.T) {
 
 		// Partitions.
 		{"torn tail in the active segment", cut(crash, log2, len(crash.bytes(log2))-1), "log-torn-tail", log2, -2, SeverityNote},
-		{"the same after a clean shutdown", cut(clean, log2, len(clean.bytes(log2))-1), "log-tail-after-clean-stop", log2, -2, SeverityDamage},
+		{"the same after a clean shutdown", cut(clean, log2, len(clean.bytes(log2))-1), "log-shorter-than-it-was", log2, -2, SeverityDamage},
 		{"damage inside", flipped(crash, log1, 30), "log-frame", log1, 0, SeverityDamage},
 		{"damage inside a compressed frame", flipped(crash, log2, 40), "log-frame", log2, 0, SeverityDamage},
 		{"sealed segment without its last frame", crash.with(log1, logBytes(record.CodecNone, 0, 2, 1)), "log-short", log1, -2, SeverityDamage},

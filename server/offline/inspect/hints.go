@@ -48,7 +48,7 @@ func (x *inspector) boundsFile(d vfs.Dir, n *Node, o owner) *segment.StoredBound
 	s := segment.CombineBounds(b, identity)
 	if !s.Found && o.known && last != 0 {
 		n.Summary = "bounds of another partition"
-		x.damage(n, 0, 0, "partition-foreign",
+		x.refuse(n, 0, 0, "partition-foreign",
 			"the directory belongs to "+x.partitionOf(last),
 			"The server refuses every call to this partition; others are unaffected.",
 			remedy{
@@ -112,18 +112,41 @@ func (x *inspector) partitionOf(identity uint64) string {
 	return "another partition"
 }
 
-// checkBounds checks a partition log against its bounds, as the server does at startup.
-func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) {
-	switch {
-	case s == nil:
-	case p.Oldest > s.Oldest:
-		x.damage(n, -1, 0, "log-oldest-missing",
-			fmt.Sprintf("the log started at offset %d but now starts at %d", s.Oldest, p.Oldest),
+// extent is what other files have recorded about a partition's log.
+type extent struct {
+	bounds   *segment.StoredBounds // nil if there are no usable ones
+	cleanEnd int64                 // its end offset at the last clean shutdown, or 0
+	known    bool                  // either of them would show a missing end
+}
+
+func (x *inspector) extentOf(o owner, bounds *segment.StoredBounds) extent {
+	hasMark := o.known && x.mark.WALNext > 0
+	return extent{bounds, x.endOf(o).HighWatermark, bounds != nil || hasMark}
+}
+
+// checkStart reports a log that has lost its oldest segments.
+func (x *inspector) checkStart(n *Node, e extent) {
+	if oldest := n.Partition.Oldest; e.bounds != nil && oldest > e.bounds.Oldest {
+		x.refuse(n, -1, 0, "log-oldest-missing",
+			fmt.Sprintf("the log started at offset %d but now starts at %d",
+				e.bounds.Oldest, oldest),
 			effectRefused, restoreOr(AcceptLog))
-	case p.HighWatermark < s.End:
-		x.damage(n, -1, 0, "log-end-missing",
-			fmt.Sprintf("the log's durable end offset was %d but is now %d",
-				s.End, p.HighWatermark),
+	}
+}
+
+// checkEnd reports a log whose end offset, next, is lower than it was. The finding is for length
+// bytes of n, starting at byte at.
+func (x *inspector) checkEnd(n *Node, at, length, next int64, e extent) {
+	switch {
+	case x.refused: // an earlier finding explains it, or has hidden the true end
+	case e.bounds != nil && next < e.bounds.End:
+		x.refuse(n, at, length, "log-end-missing",
+			fmt.Sprintf("the log's durable end offset was %d but is now %d", e.bounds.End, next),
+			effectRefused, restoreOr(AcceptLog))
+	case next < e.cleanEnd:
+		x.refuse(n, at, length, "log-shorter-than-it-was",
+			fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d",
+				e.cleanEnd, next),
 			effectRefused, restoreOr(AcceptLog))
 	}
 }
@@ -164,7 +187,7 @@ func (x *inspector) checkSuccessor(n *Node, index *segment.Index, newest int64) 
 	if !usable || base < newest {
 		return
 	}
-	x.damage(n, 0, 0, "log-missing",
+	x.refuse(n, 0, 0, "log-missing",
 		fmt.Sprintf("the segment starting at offset %d is missing", index.End),
 		effectRefused,
 		restoreOr(AcceptLog))

@@ -90,6 +90,7 @@ type inspector struct {
 	perFile    map[string]int // findings so far
 	records    int            // records reported so far
 	unreadable []vfs.LostRange
+	refused    bool // the server does not open the partition that is being inspected
 
 	// What is known about the enclosing data directory, whatever the path is.
 	root        string              // its path, once dataDir has found it

@@ -199,7 +199,7 @@ func (x *inspector) checkLedger(partition, n *Node, s *ledger.State) {
 				"None if a server is running. Otherwise, --verify gives the effect.")
 		}
 	}
-	if hw := partition.Partition.HighWatermark; s.Mark > hw {
+	if hw := partition.Partition.HighWatermark; s.Mark > hw && !x.refused {
 		report("ledger-above-log",
 			fmt.Sprintf("it covers the offsets below %d, but the log's end offset is %d",
 				s.Mark, hw),

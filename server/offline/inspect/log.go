@@ -29,7 +29,7 @@ type logReport struct {
 }
 
 // logSegment inspects one segment. o needs only its Base, Limit and Bounds.
-func (x *inspector) logSegment(n *Node, s *source, o segment.PlanOptions, stamp *int64) {
+func (x *inspector) logSegment(n *Node, s *source, o segment.PlanOptions, e extent, stamp *int64) {
 	l := &logReport{x: x, n: n, s: s, stamp: stamp}
 	if o.Limit == math.MaxInt64 {
 		s.freezePadding()
@@ -48,17 +48,17 @@ func (x *inspector) logSegment(n *Node, s *source, o segment.PlanOptions, stamp 
 		l.damage(d)
 		l.seg.Next = max(l.seg.Next, d.To)
 	}
-	if plan.Torn > 0 {
-		l.torn(plan)
-	}
 	if at, detail, found := plan.OtherFrame(); found && !l.seg.Sealed {
-		x.damage(n, at, 0, "log-other-frame",
+		x.refuse(n, at, 0, "log-other-frame",
 			"this frame is not the one that was committed: "+detail,
 			effectRefused, restoreOr(AcceptLog))
 	}
 	if refusal, ok := errors.AsType[*segment.DamageError](err); ok {
 		l.refusal(refusal)
 		err = nil
+	}
+	if plan.Torn > 0 {
+		l.torn(plan, e)
 	}
 	l.seg.Compacted = l.seg.Sealed && l.endsCompacted()
 	if err := cmp.Or(err, l.readErr); err != nil {
@@ -203,41 +203,48 @@ func (l *logReport) lose(from, to int64) {
 	}
 }
 
-// torn reports the bytes that the server truncates from the newest segment.
-func (l *logReport) torn(p segment.Plan) {
+// torn reports the incomplete frame at the end of the newest segment. The server truncates it,
+// unless it refuses the partition.
+func (l *logReport) torn(p segment.Plan, e extent) {
 	left := l.s.size - p.End
 	l.seg.Torn = left
-	if l.x.clean {
-		l.x.damage(l.n, p.End, left, "log-tail-after-clean-stop",
-			fmt.Sprintf("the frame at offset %d is incomplete: %s", p.Next, reason(p.TornCause)),
-			fmt.Sprintf("The server treats it as a torn write, truncates %s and reuses offsets "+
-				"from %d for new messages. But the last shutdown was clean, "+
-				"so unless the server log shows that this partition had already failed, "+
-				"the frame was fully written and its messages are lost.",
-				bytesText(left), p.Next),
+	l.x.checkEnd(l.n, p.End, left, p.Next, e)
+
+	what := fmt.Sprintf("the frame at offset %d is incomplete (%s)", p.Next, reason(p.TornCause))
+	truncates := "The server truncates " + bytesText(left) + " on its next start"
+	switch {
+	case l.x.refused:
+	case !l.x.clean:
+		l.x.note(l.n, p.End, "log-torn-tail", "torn write: "+what+rotText(p.TornCause),
+			truncates+". If it last stopped by crashing, no message is lost: "+
+				"the data is still in the WAL and is committed again.")
+	case e.known:
+		l.x.warn(l.n, p.End, "log-tail-after-clean-stop",
+			what+", although the last shutdown was clean",
+			fmt.Sprintf("%s, and keeps the offsets below %d. No file records a later message.",
+				truncates, p.Next))
+	default:
+		l.x.damage(l.n, p.End, left, "log-tail-after-clean-stop", what,
+			fmt.Sprintf("%s, and reuses offsets from %d for new messages. The last shutdown was "+
+				"clean, so the frame's messages may be lost: no file records where the log ended.",
+				truncates, p.Next),
 			adviceKeep)
-		return
 	}
-	what := fmt.Sprintf("torn write: the frame at offset %d is incomplete (%s)",
-		p.Next, reason(p.TornCause))
-	l.x.note(l.n, p.End, "log-torn-tail", what+rotText(p.TornCause),
-		"The server truncates "+bytesText(left)+" on its next start. If it last stopped by "+
-			"crashing, no message is lost: the data is still in the WAL and is committed again.")
 }
 
 // refusal reports a newest segment that the server does not open.
 func (l *logReport) refusal(e *segment.DamageError) {
 	if errors.Is(e, record.ErrSequence) {
-		l.x.damage(l.n, e.At, 0, "log-misplaced",
+		l.x.refuse(l.n, e.At, 0, "log-misplaced",
 			fmt.Sprintf("an intact frame where offset %d was expected: %s", l.seg.Next, reason(e)),
 			effectRefused+" The file belongs to another segment or partition, "+
 				"or part of it is missing or duplicated.",
-			adviceLost)
+			adviceRestore)
 		return
 	}
-	l.x.damage(l.n, e.At, 0, "search-given-up",
+	l.x.refuse(l.n, e.At, 0, "search-given-up",
 		"gave up searching for frames after the damage, because too many bytes look like frames",
-		effectRefused, adviceLost)
+		effectRefused, adviceRestore)
 }
 
 // singleLog inspects one segment on its own. The next segment in its directory determines where it
@@ -262,7 +269,11 @@ func (x *inspector) singleLog(n *Node, f vfs.File, siblings []vfs.Info) {
 				limit = min(limit, b)
 			}
 		}
+		var recorded extent
+		if named {
+			recorded = x.extentOf(x.ownerAbove(), nil)
+		}
 		stamp := int64(math.MinInt64)
-		x.logSegment(n, s, segment.PlanOptions{Base: base, Limit: limit}, &stamp)
+		x.logSegment(n, s, segment.PlanOptions{Base: base, Limit: limit}, recorded, &stamp)
 	})
 }

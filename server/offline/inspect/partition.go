@@ -16,6 +16,7 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 	n.Kind = KindPartitionDir
 	p := &Partition{}
 	n.Partition = p
+	x.refused = false
 
 	var bases []int64 // of the segments, ascending like the entries
 	for _, e := range entries {
@@ -85,6 +86,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			x.orphan(d, c)
 		}
 	}
+	recorded := x.extentOf(o, bounds)
+
 	// The log comes last, or on a running server the other files would seem to be ahead of it.
 	for i, c := range logs {
 		file := segment.PlanOptions{Base: bases[i], Limit: math.MaxInt64}
@@ -94,7 +97,7 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		if bounds != nil {
 			file.Bounds = bounds.Bounds
 		}
-		x.open(d, c, func(s *source) { x.logSegment(c, s, file, &stamp) })
+		x.open(d, c, func(s *source) { x.logSegment(c, s, file, recorded, &stamp) })
 		if c.Log != nil { // or the file could not be opened
 			p.Lost += c.Log.Lost
 			p.HighWatermark = max(p.HighWatermark, c.Log.Next)
@@ -103,8 +106,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 
 	// With an unreadable file, the log's extent is unknown and the cross-checks would mislead.
 	if x.report.Totals.Unread == unreadBefore {
-		x.checkLogEnd(n, o)
-		x.checkBounds(n, bounds, p)
+		x.checkEnd(n, -1, 0, p.HighWatermark, recorded)
+		x.checkStart(n, recorded)
 		x.checkIndexes(n, indexes)
 		x.checkConsumerState(d, n, ahead, offset, o, tracked)
 		if tracked != nil {
@@ -117,17 +120,6 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			effectRebuilt)
 	}
 	x.partitionSummary(n)
-}
-
-// checkLogEnd reports a log that ends earlier than it did at the last clean shutdown.
-func (x *inspector) checkLogEnd(n *Node, o owner) {
-	was, is := x.endOf(o).HighWatermark, n.Partition.HighWatermark
-	if is < was {
-		x.damage(n, -1, 0, "log-shorter-than-it-was",
-			fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d",
-				was, is),
-			effectRefused, restoreOr(AcceptLog))
-	}
 }
 
 // checkConsumerState recovers the consumer state as the server would, and checks it against the
@@ -174,7 +166,7 @@ func (x *inspector) checkConsumerState(
 		offset.Summary += fmt.Sprintf("; %s wins, with %d",
 			c.Wins, r.Frontier)
 	}
-	if r.Clamped {
+	if r.Clamped && !x.refused {
 		x.settledAboveLog(ahead, offset, p, r)
 	}
 }

@@ -5,11 +5,16 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"path"
 	"slices"
 
+	"narad/committer"
+	"narad/engine/ledger"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/base"
+	"narad/internal/record"
 	"narad/internal/statefile"
 	"narad/segment"
 	"narad/wal"
@@ -82,13 +87,66 @@ func (f files) acceptLog(dir string, id base.Incarnation, partition int32) error
 			}
 		}
 	}
-	return f.editMark(func(m *statefile.CleanMark) {
+	err = f.editMark(func(m *statefile.CleanMark) {
 		for i, end := range m.Partitions {
 			if end.ID == id && end.Partition == partition {
 				m.Partitions[i].HighWatermark = 0
 			}
 		}
 	})
+	if err != nil {
+		return err
+	}
+	return f.in(dir, func(dir vfs.Dir) error { return clamp(dir, topicdir.Identity(id, partition)) })
+}
+
+// clamp moves a partition's consumer state and ledger back to the end of its log. The node would do
+// so on opening it, but until then they would still prove the loss.
+func clamp(dir vfs.Dir, identity uint64) error {
+	end, err := logEnd(dir)
+	if _, refused := errors.AsType[*segment.DamageError](err); refused {
+		return nil // the end is unknown, and the next report says why
+	} else if err != nil {
+		return err
+	}
+
+	acks, found, err := committer.Recover(dir, identity, end)
+	if err == nil && found.Clamped {
+		err = committer.Reseed(dir, identity, acks)
+	}
+	if err != nil {
+		return err
+	}
+
+	state, _, err := ledger.Read(dir, identity)
+	if err != nil || state.Mark <= end {
+		return nil // a damaged or unreadable ledger has a repair of its own
+	}
+	journal := ledger.Journal{Identity: identity}
+	return journal.Checkpoint(dir, state.Cut(end))
+}
+
+// logEnd returns the end offset that the node finds in a log without bounds.
+func logEnd(dir vfs.Dir) (int64, error) {
+	entries, err := dir.List()
+	if err != nil {
+		return 0, err
+	}
+	for _, e := range slices.Backward(entries) {
+		first, isSegment := segment.ParseFileName(e.Name)
+		if !isSegment || e.Dir {
+			continue
+		}
+		file, err := dir.Open(e.Name)
+		if err != nil {
+			return 0, err
+		}
+		defer file.Close()
+		o := segment.PlanOptions{Name: e.Name, Size: e.Size, Base: first, Limit: math.MaxInt64}
+		plan, err := segment.PlanFile(file, o, func(int64, record.FrameHeader) {})
+		return plan.Next, err
+	}
+	return 0, nil
 }
 
 // acceptExtent lets the WAL or spill log in dir start anywhere, and end before record next.
