@@ -261,11 +261,12 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 		v.ParentDelay, v.AttachStart = time.Duration(link.DelayMs)*ms, h.attaches[t.Name]
 		v.Paused = v.Paused || link.Pause != metastore.Pause{}
 	}
-	// A topic that runs out of room for IDs may deliver a duplicate within the window. The history
-	// cannot tell when that happens, so it is given the window only if there is room for every
-	// message. Otherwise the checks on engine events judge deduplication.
+	// A topic that runs out of room for IDs, or cannot read an original for 5 s, may deliver a
+	// duplicate within the window. The history cannot tell when that happens, so it is given the
+	// window only if there is room for every message, and no partition gets stuck. Otherwise the
+	// checks on engine events judge deduplication.
 	hasRoom := t.DedupRecords >= maxMessages && (h.run.plan.LimitDivisor == 0 || h.run.plan.Cluster != nil)
-	if hasRoom {
+	if hasRoom && h.run.plan.Stuck == 0 {
 		v.DedupWindow = time.Duration(t.DedupWindowMs) * ms
 	}
 	return v
