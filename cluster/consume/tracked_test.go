@@ -381,7 +381,9 @@ func TestLeaseIsFollowedToItsNewOwner(t *testing.T) {
 					s.NoError(n.GiveBack(ds[1]))
 				})
 				s.Equal(1, s.ask(s.a2, 0, 2).gets(1)[0].DeliveryCount)
-				s.Equal(2, s.ask(s.a2, long, 1).gets(1)[0].DeliveryCount)
+				s.Sleep(15 * time.Second) // an offer that was not confirmed would have ended
+				s.ask(s.a2, 0, 1).fails(engine.ErrEmpty)
+				s.Equal(1, s.ask(s.a2, long, 1).gets(1)[0].DeliveryCount, "it has been through a move")
 			})
 		})
 	}
