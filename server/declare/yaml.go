@@ -47,7 +47,10 @@ func expansionLimit(text []byte) int { return min(MaxFileBytes+256*len(text), ma
 // ParsingBytes estimates the memory that [Parse] takes.
 func ParsingBytes(text []byte) int64 {
 	const perByte, perMark, perExpanded = 32, 1024, 8
-	size := perByte*len(text) + perMark*(countMarks(text)+bytes.Count(text, []byte("#")))
+	const perTopic = 16 << 10 // to validate it; one mark may be enough to declare one
+	marks := countMarks(text)
+	size := perByte*len(text) + perMark*(marks+bytes.Count(text, []byte("#")))
+	size += perTopic * min(marks, maxTopics)
 	if bytes.Contains(text, []byte("*")) {
 		size += perExpanded * expansionLimit(text)
 	}
