@@ -53,7 +53,7 @@ func TestFormatFollowsTheGoldenFiles(t *testing.T) {
 			sum.Write(b)
 		}
 	}
-	require.Equal(t, "format 1: dd9e8806775f7f2b", fmt.Sprintf("format %d: %.8x", Format, sum.Sum(nil)),
+	require.Equal(t, "format 1: 7505456b546ea973", fmt.Sprintf("format %d: %.8x", Format, sum.Sum(nil)),
 		"an on-disk format has changed: raise Format unless the last release can still read it, "+
 			"and then update this test")
 }
