@@ -71,7 +71,7 @@ func (n *node) crashIfSpared() {
 func (n *node) strike() {
 	fault := pick(n.run.w, localFaults()...)
 	if n.run.tryEnterPart(faultPart, "strike: "+fault.name) {
-		n.run.w.Logf("nemesis: %s at %s", fault.name, n.name)
+		n.run.w.Logf("strike: %s at %s", fault.name, n.name)
 		fault.local(n)
 	}
 }
