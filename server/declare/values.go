@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"go.yaml.in/yaml/v4"
 
@@ -39,9 +40,11 @@ func parseSetting(s *metastore.Setting, n *yaml.Node) (any, error) {
 		}
 		return byKey, nil
 	case s.Unit == metastore.UnitDelays && n.Kind == yaml.SequenceNode:
+		var list strings.Builder
 		for _, item := range n.Content {
-			text += cmp.Or(resolve(item).Value, "?") + "," // an empty item must not be skipped
+			list.WriteString(cmp.Or(resolve(item).Value, "?") + ",") // an empty item must not be skipped
 		}
+		text = list.String()
 	case s.Unit == metastore.UnitDelays && text == "":
 		return nil, fmt.Errorf("%s must be a list of durations, such as [1s, 10s, 1m], or none", s.Flag)
 	}
