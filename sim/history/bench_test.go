@@ -129,7 +129,7 @@ func syntheticHistory(n int) *History {
 	slices.SortStableFunc(s.Calls, func(a, b Call) int { return cmp.Compare(a.End, b.End) })
 	end := s.Calls[len(s.Calls)-1].End
 	for _, t := range s.Topics {
-		s.Calls = append(s.Calls, Call{Op: Drained, Start: end, End: end, Outcome: OK, Topic: t.Name})
+		s.Calls = append(s.Calls, Call{Op: Drained, Start: end, End: end + syntheticLease, Outcome: OK, Topic: t.Name})
 	}
 	return s.History
 }
