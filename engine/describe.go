@@ -116,8 +116,8 @@ func (e *core) QueueStates() int {
 func (e *core) Now() env.Instant { return e.env.Now() }
 
 // CountExpired describes the messages of a local partition that would be removed if they expired at
-// the age of retentionMs. It opens the partition. The count is an estimate: it ignores that a
-// segment waits for its last record, and the delays of records that the ledger has not reached.
+// the age of retentionMs. It opens the partition, and reads the backlog of a tracked one. The count
+// may be too high, because it ignores that a segment waits for its last record.
 func (e *core) CountExpired(topic string, partition int32, retentionMs int64) (x private.Expired, _ error) {
 	if !e.gate.Enter() {
 		return x, ErrClosed

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 	"time"
 
@@ -235,6 +236,25 @@ func TestCountExpired(t *testing.T) {
 				})
 				stops["graceful"](l)
 			}
+		})
+	}
+}
+
+// RET-11: a delay counts from its commit on, also behind a backlog that the ledger has not read.
+func TestCountExpiredReadsTheBacklog(t *testing.T) {
+	for _, backlog := range []int{0, 5000} {
+		inHours(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.produce("t", slices.Repeat([]string{"waiting"}, backlog)...)
+			l.send(Message{Topic: "t", Payload: []byte("soon"), Delay: time.Minute})
+			l.send(Message{Topic: "t", Payload: []byte("too late"), Delay: 24 * time.Hour})
+			l.call(func(e *core) {
+				e.FlushDispatch("t")
+				got, err := e.CountExpired("t", 0, time.Hour.Milliseconds())
+				require.NoError(t, err)
+				require.Equal(t, private.Expired{Unacked: 1}, got)
+			})
 		})
 	}
 }

@@ -22,7 +22,7 @@ func (p *Partition) CountExpired(r *Retention, retentionMs int64) (x private.Exp
 	if x.End, err = firstSince(log, cutoff); err != nil {
 		return x, err
 	}
-	x.Unacked, err = p.countUnacked(log, x.End, cutoff)
+	x.Unacked, err = p.countUnacked(log, x.End, cutoff, retentionMs)
 	return x, err
 }
 
@@ -43,7 +43,7 @@ func firstSince(log *segment.Log, cutoff int64) (offset int64, err error) {
 
 // countUnacked counts the unsettled offsets of an open partition that are below end, or would
 // expire before they are due. cutoff is the commit time of a record that expires now.
-func (p *Partition) countUnacked(log *segment.Log, end, cutoff int64) (int64, error) {
+func (p *Partition) countUnacked(log *segment.Log, end, cutoff, retentionMs int64) (int64, error) {
 	sh := p.shared
 	var acks inflight.State
 	var state ledger.State
@@ -77,10 +77,34 @@ func (p *Partition) countUnacked(log *segment.Log, end, cutoff int64) (int64, er
 		}
 	}
 
-	from := min(max(log.Oldest(), acks.Committed+1, state.Mark), end)
+	unread := max(log.Oldest(), acks.Committed+1, state.Mark)
+	if p.tracked() {
+		late, err := countDelayed(log, max(unread, end), retentionMs)
+		if err != nil {
+			return 0, err
+		}
+		entries += late
+	}
+
+	from := min(unread, end)
 	first, _ := slices.BinarySearch(acks.Ahead, from)
 	last, _ := slices.BinarySearch(acks.Ahead, end)
 	return entries + end - from - int64(last-first), nil
+}
+
+// countDelayed counts the records from an offset on that have a delay of at least delayMs. It is for
+// those that the intake has not reached, whose delays are known only to the log.
+func countDelayed(log *segment.Log, from, delayMs int64) (n int64, _ error) {
+	for offset, hw := from, log.HighWatermark(); offset < hw; offset++ {
+		rec, found, err := viewDeliverable(log, offset)
+		if err != nil {
+			return 0, err
+		}
+		if found && rec.Fields.DelayMs() >= delayMs {
+			n++
+		}
+	}
+	return n, nil
 }
 
 // commitTimes estimates the commit times of many records from a few reads.
