@@ -16,6 +16,7 @@ import (
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
+	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
@@ -520,8 +521,8 @@ func segmentBase(name string) (base uint64, ok bool) {
 func partitionAt(dir string) (key engine.Key, ok bool) {
 	topic := path.Dir(dir)
 	key.Topic = path.Base(topic)
-	count, err := fmt.Sscanf(path.Base(dir), "p%05d", &key.Partition)
-	return key, path.Dir(topic) == topicsPath && err == nil && count == 1 && path.Ext(dir) == ""
+	key.Partition, ok = topicdir.ParsePartition(path.Base(dir))
+	return key, ok && path.Dir(topic) == topicsPath
 }
 
 // durableConsumer checks the consumer state guarantees COM-15, COM-23 and COM-29.

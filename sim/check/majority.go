@@ -22,6 +22,9 @@ import (
 // RaftLogDir is the directory of the groups' WAL on a simulated disk.
 const RaftLogDir = "data/" + group.DirName
 
+// majority is the number of a partition's three replicas that must have a message.
+const majority = 2
+
 // Majority checks the Raft logs on the disks at each 202 and each vote.
 type Majority struct {
 	open    map[int]*proposed // the messages whose produce has not returned
@@ -43,19 +46,36 @@ func (c *Majority) Sending(id int, payload []byte) {
 }
 
 // Inspect notes which of the messages on their way are durable in a disk's Raft log. Call it for
-// every disk at a 202, and before a disk loses any part of that log: a slow response may arrive
+// the disks at a 202, and before a disk loses any part of that log: a slow response may arrive
 // after the log has been compacted, or the volume destroyed.
 func (c *Majority) Inspect(d *disk.Disk) {
-	if len(c.open) == 0 {
+	var sought []*proposed
+	for _, p := range c.open { // order-free: each message is independent
+		if len(p.disks) < majority && !slices.Contains(p.disks, d) {
+			sought = append(sought, p)
+		}
+	}
+	if len(sought) == 0 {
 		return
 	}
 	for data := range durableRaftLog(d) {
-		for _, p := range c.open { // order-free: each message is independent
-			if !slices.Contains(p.disks, d) && bytes.Contains(data, p.payload) {
+		sought = slices.DeleteFunc(sought, func(p *proposed) bool {
+			found := bytes.Contains(data, p.payload)
+			if found {
 				p.disks = append(p.disks, d)
 			}
+			return found
+		})
+		if len(sought) == 0 {
+			return
 		}
 	}
+}
+
+// Lacks reports whether a message on its way has yet to be found on a majority of the disks.
+func (c *Majority) Lacks(id int) bool {
+	p := c.open[id]
+	return p != nil && len(p.disks) < majority
 }
 
 // Accepted checks a message at the instant of its 202, if Sending has announced it.
@@ -65,7 +85,7 @@ func (c *Majority) Accepted(id int) error {
 		return nil
 	}
 	c.checked[majorityCheck]++
-	if len(p.disks) < 2 {
+	if len(p.disks) < majority {
 		return model.Violate("REP-02",
 			"message %d got a 202, but only %d of its 3 copies would survive a power loss now",
 			model.MessageID(id), len(p.disks))

@@ -132,7 +132,7 @@ func (r *run) pending() (why string) {
 	}
 	// In a cluster, a message may be on its way between two drained nodes.
 	if why == "" && r.cluster != nil {
-		why = r.recorders[0].missing(topicNames(r.topics())...)
+		why = r.recorders[0].awaited(r.topics())
 	}
 	return why
 }

@@ -31,6 +31,7 @@ type recorder struct {
 	lifecycles topicHistories
 	pauses     *check.Pauses
 	batches    int // the requests so far that had several messages
+	lastOwed   owedAnswer
 }
 
 // settingsLog is what a recorder knows of the metadata. The recorder is not notified of changes. It
@@ -316,6 +317,26 @@ func (h *recorder) missing(topics ...string) string {
 	p := owed[0]
 	return fmt.Sprintf("message %s was sent at %v with a delay of %v, and is not acked in %s",
 		p.Message, p.Start, p.Delay, p.Topic)
+}
+
+// owedAnswer is a result of [recorder.missing] that was not "".
+type owedAnswer struct {
+	why   string
+	at    time.Duration
+	calls int // the length of the history
+}
+
+// awaited is [recorder.missing] for a drain that polls for all topics. Each answer takes a pass over
+// the history, so one stands for a second unless clients have done more than ask for messages.
+func (h *recorder) awaited(topics []engine.TopicSpec) string {
+	last := &h.lastOwed
+	isNews := func(c history.Call) bool { return c.Op != history.Consume }
+	if last.why == "" || h.now() > last.at+time.Second ||
+		slices.ContainsFunc(h.Calls[last.calls:], isNews) {
+		why := h.missing(topicNames(topics)...)
+		*last = owedAnswer{why, h.now(), len(h.Calls)}
+	}
+	return last.why
 }
 
 // syncsPerPartition bounds the syncs by which one partition can delay the saving of other

@@ -180,7 +180,11 @@ func messagesInLog(b []byte, from, to int) (ids []int, areLast bool) {
 		frame, size, err := record.ParseFrame(b[at:])
 		switch {
 		case err != nil:
-			at++ // earlier damage
+			skip := bytes.Index(b[at+1:], record.FrameMagic[:]) // padding, or earlier damage
+			if skip < 0 {
+				return ids, true
+			}
+			at += 1 + skip
 			continue
 		case at >= to:
 			return ids, false

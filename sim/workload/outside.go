@@ -93,7 +93,9 @@ func (r *run) producing(batch []engine.Message, replicated bool) (accepted, end 
 	}
 	accepted = func() {
 		for _, n := range r.nodes {
-			r.disks.Inspect(n.m.Disk())
+			if slices.ContainsFunc(ids, r.disks.Lacks) {
+				r.disks.Inspect(n.m.Disk())
+			}
 		}
 		for _, id := range ids {
 			r.verify(r.disks.Accepted(id))

@@ -283,7 +283,7 @@ func (r *replicasRun) sweep() bool {
 }
 
 // missing describes the first accepted message that the plan's topics still owe, or returns "".
-func (r *replicasRun) missing() string { return r.history.missing(topicNames(r.plan.Topics)...) }
+func (r *replicasRun) missing() string { return r.history.awaited(r.plan.Topics) }
 
 // leader returns the node that leads a group in the highest term, or nil.
 func (f *clusterRun) leader(number int) (leader *node, status cluster.GroupStatus) {
