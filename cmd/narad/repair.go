@@ -127,7 +127,8 @@ func (r *repairer) apply(root vfs.Dir, steps []repair.Step) error {
 func leftText(left []inspect.Finding) string {
 	var text strings.Builder
 	for _, f := range left {
-		fmt.Fprintf(&text, "%s: %s\n  Left as it is. %s\n\n", f.File, f.What, f.Effect)
+		fmt.Fprintf(&text, "%s: %s\n  Left as it is. %s\n\n", f.File, f.What,
+			strings.TrimSpace(f.Effect+" "+f.Advice))
 	}
 	return text.String()
 }
@@ -148,7 +149,7 @@ func (r *repairer) finish(left []inspect.Finding) error {
 	case len(r.done) > 0:
 		return r.print("Repaired. Start the node now.\n")
 	case len(left) > 0:
-		return r.print("Nothing was changed. \"narad inspect --verify\" has advice for this damage.\n")
+		return r.print("Nothing was changed: this command has no repair for that damage.\n")
 	}
 	return r.print("Nothing needs a repair.\n")
 }

@@ -375,3 +375,10 @@ func TestMisplacedFrameIsOneFinding(t *testing.T) {
 	m := fixture(t)
 	require.Equal(t, []string{"log-misplaced"}, codes(m.with(log2, m.bytes(log1)).verify()))
 }
+
+func TestGapBetweenSegmentsNamesTheFileToRestore(t *testing.T) {
+	m := fixture(t)
+	short := m.with(log1, logBytes(record.CodecNone, 0, 2, 1)).verify().Findings
+	require.Contains(t, short[0].What, "or 00000000000000000003.log is missing")
+	require.Contains(t, m.with(log1, nil).verify().Findings[0].What, "the file is empty")
+}

@@ -218,6 +218,7 @@ func (x *inspector) checkLedger(partition, n *Node, s *ledger.State) {
 func countOpen(d vfs.Dir, n *Node, stored ledger.State, settled committer.State) {
 	p, c := n.Partition, n.Partition.Consumer
 	stored = stored.Cut(p.HighWatermark)
+	stored.Leases = nil // a leased message is open too, and Stats would leave it out
 
 	// This policy neither kills nor revives a message.
 	policy := ledger.Policy{MaxDeliveries: math.MaxInt32}

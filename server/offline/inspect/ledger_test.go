@@ -22,7 +22,9 @@ const (
 // trackedFixture adds a ledger to the fixture, whose frontier is 6 and whose log ends at 16. Offset
 // 7 is dying, 9 is due, 12 and 13 are delayed in a run whose first entry has been loaded, 14 is
 // acked, and the intake has not reached 15.
-func trackedFixture(t testing.TB, mark int64) *memory {
+func trackedFixture(t testing.TB, mark int64) *memory { return leasedFixture(t, mark, nil) }
+
+func leasedFixture(t testing.TB, mark int64, leases map[int64]ledger.Lease) *memory {
 	dir := t.TempDir()
 	writeFixture(t, dir)
 	d := openDir(t, filepath.Join(dir, "topics/orders/p00000"))
@@ -35,8 +37,9 @@ func trackedFixture(t testing.TB, mark int64) *memory {
 	s := ledger.State{Mark: mark, ClockMs: 1000, WallMs: baseMs, Runs: []ledger.Run{run}, Entries: []ledger.Entry{
 		{Offset: 7, Failures: 3, Dying: record.MaxDeliveries}, {Offset: 9, DueMs: 500}, {Offset: 14},
 	}}
+	s.Leases = leases
 	require.NoError(t, j.Checkpoint(d, s))
-	s.Runs, s.Entries = nil, nil
+	s.Runs, s.Entries, s.Leases = nil, nil, nil
 	require.NoError(t, j.Append(d, ledger.Batch{State: s, Settled: []int64{14}}))
 	require.NoError(t, j.End().Sync(d))
 	require.NoError(t, os.Remove(filepath.Join(dir, levelPath)))
@@ -63,6 +66,11 @@ func TestLedgerCountsAndListing(t *testing.T) {
 	// Of the offsets 6 to 13 in the damaged frame, four are open.
 	require.Contains(t, textOf(t, flipped(m, log2, 40), "topics/orders/p00000"),
 		"8 LOST (4 unconsumed); settled up to 6 and 3 ahead; 1 to deliver, 0 delayed, 0 dying")
+}
+
+func TestLeasedMessageIsStillToDeliver(t *testing.T) {
+	m := leasedFixture(t, 15, map[int64]ledger.Lease{9: {Nonce: 1, UntilMs: 31_000, VisibilityMs: 30_000}})
+	require.Contains(t, textOf(t, m, "topics/orders/p00000"), "2 to deliver, 2 delayed, 1 dying")
 }
 
 // Every changed byte of a ledger is reported at or before its position.

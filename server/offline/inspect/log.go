@@ -183,8 +183,7 @@ func (l *logReport) damage(d segment.Damage) {
 	what := fmt.Sprintf("no intact frame for offset %d: %s", d.From, reason(d.Cause))
 	if d.Size == 0 && l.seg.Sealed {
 		code, state = "log-short", "missing"
-		what = fmt.Sprintf("the file ends after offset %d, but the next segment starts at %d",
-			d.From-1, d.To)
+		what = l.shortText(d)
 	}
 	effect := "No message is lost: the damage lies between two frames, and the server skips it."
 	if count := d.To - d.From; count > 0 {
@@ -193,6 +192,17 @@ func (l *logReport) damage(d segment.Damage) {
 			messages(count, "is", "are"), state, offsets(d.From, d.To), itThem(count))
 	}
 	l.x.damage(l.n, d.At, d.Size, code, what, effect, adviceLost)
+}
+
+// shortText describes a sealed segment that ends early. That is also how an intact one looks if its
+// successor is gone, and the operator must know which file to restore.
+func (l *logReport) shortText(d segment.Damage) string {
+	if d.From == l.seg.Base {
+		return fmt.Sprintf("the file is empty, but the next segment starts at offset %d", d.To)
+	}
+	return fmt.Sprintf("the file ends after offset %d, but the next segment starts at %d: "+
+		"either this file has lost its end, or %s is missing",
+		d.From-1, d.To, segment.File{Base: d.From}.Name())
 }
 
 // lose counts the offsets [from, to) as lost.

@@ -238,9 +238,12 @@ func (f *finder) findLogs(at string) {
 		case wal.IsLost(e.Name) && !e.Dir && !isRaftLog:
 			f.items = append(f.items, lostBytes(f.rootPath, path.Join(at, e.Name), e.Size))
 			continue
-		case isSegment:
+		case isSegment, e.Name == segment.BoundsFile: // which shows the loss if no segment is left
 			item.Kind = KindPartition
 			item.Topic, item.Partition = f.partitionAt(at)
+			if !isSegment {
+				continue
+			}
 		case isWAL && isSpill:
 			item.Kind, item.Topic, item.Partition = KindSpill, spill.Topic, spill.Partition
 			item.spilled = true

@@ -14,6 +14,7 @@ import (
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/record"
+	"narad/segment"
 )
 
 const (
@@ -106,6 +107,13 @@ func TestLogWithAGapAndAMisplacedFrame(t *testing.T) {
 	}.readAll(t, served, "jobs")
 	require.Equal(t, []string{"a", "b", "c"}, got)
 	require.Equal(t, Counts{Unacked: 3, Settled: 1, Corrupt: 2}, counts)
+}
+
+func TestLogWithoutSegmentsCountsAsMissing(t *testing.T) {
+	bounds := make([]byte, vfs.SectorSize)
+	segment.PutBounds(bounds, segment.Bounds{Identity: 1, End: 5})
+	_, counts := files{served + "/" + segment.BoundsFile: bounds}.readAll(t, ".", "")
+	require.Equal(t, Counts{Corrupt: 5}, counts)
 }
 
 func TestWALWithAGapAndACorruptRecord(t *testing.T) {
