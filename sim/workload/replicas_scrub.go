@@ -20,7 +20,7 @@ const maxRepairPause = time.Second
 // them repaired without ever leaving the group with fewer than two fit replicas, even while the
 // third node is down for a time (REP-09).
 func (r *replicasRun) scrubDamageAway() {
-	if !r.uses(bitFlips) || r.plan.Scrubs == 0 || !r.tryBeginScript("a scrub finds damage") {
+	if !r.uses(bitFlips) || !r.tryBeginScript("a scrub finds damage") {
 		return
 	}
 	r.judge.NoLostResponses = false
