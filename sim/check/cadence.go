@@ -3,6 +3,8 @@ package check
 import (
 	"errors"
 	"io/fs"
+	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -91,7 +93,7 @@ func (ck *cadenceChecker) see(v committer.Event) {
 	case committer.Primed:
 		ck.checkNoOverlap(v.Key, v.Start, c.lastWriteout)
 		c.lastEnd = max(c.lastEnd, v.End)
-		if errors.Is(v.Err, fs.ErrNotExist) && strings.Contains(v.Err.Error(), "open directory") {
+		if lacksDirectory(v) {
 			ck.fail(model.Violate("COM-45",
 				"the committer is retrying %v although its directory is gone: %v", v.Key, v.Err))
 		}
@@ -130,6 +132,13 @@ func (ck *cadenceChecker) see(v committer.Event) {
 		c.ticks++
 		ck.ticked(v)
 	}
+}
+
+// lacksDirectory reports whether a prime has failed to open a directory on its partition's path.
+func lacksDirectory(v committer.Primed) bool {
+	e, ok := errors.AsType[*fs.PathError](v.Err)
+	return ok && errors.Is(e, fs.ErrNotExist) && e.Op == "open" &&
+		slices.Contains(strings.Split(directoryOf(v.Key), "/"), path.Base(e.Path))
 }
 
 func keyOf(v committer.Event) base.Key {

@@ -9,6 +9,7 @@ import (
 	"narad/cluster/consume"
 	"narad/cluster/move"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/env"
 	"narad/internal/base"
 	"narad/internal/metastore"
@@ -31,8 +32,6 @@ type Nodes struct {
 	// link and delayed task with [Nodes.Fault]. Only then can the checks enforce time bounds and
 	// require a cause for each error. Otherwise the cause [Delays] applies at all times.
 	Prompt bool
-	// ClientAcks is the largest ack batch of a client, if that may exceed maxAckBatch.
-	ClientAcks int
 	// StableLeader returns the metastore leader if it has had a quorum ever since the given time,
 	// and otherwise "".
 	StableLeader func(since env.Instant) string
@@ -62,11 +61,6 @@ type Nodes struct {
 	// freezes holds, for each partition that a move has frozen, when it froze or when its source
 	// last heard from the target.
 	freezes map[metastore.PartitionEpoch]env.Instant
-	// unwanted holds, for each move whose target is leaving the cluster, since when that has been
-	// so.
-	unwanted map[metastore.PartitionEpoch]env.Instant
-	// orphaned holds, for each move whose source has been marked dead, when that first happened.
-	orphaned map[metastore.PartitionEpoch]env.Instant
 }
 
 // Observer lets additional checkers follow a cluster. Any function may be nil, and none may block.
@@ -96,7 +90,6 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 		newest:       map[keyOfTopic]*Copy{},
 		owedShare:    map[string]bool{},
 		freezes:      map[metastore.PartitionEpoch]env.Instant{},
-		orphaned:     map[metastore.PartitionEpoch]env.Instant{},
 	}
 }
 
@@ -157,7 +150,7 @@ func (n *Node) ListenAbove() func(any) {
 		if n.World.Logging() {
 			n.World.Logf("%T %+v", v, v)
 		}
-		n.seeForwarding(v)
+		n.reachForwarding(v)
 		if v, is := v.(consume.Event); is {
 			n.tokens.reachAtRequester(v)
 		}
@@ -171,7 +164,9 @@ func (n *Node) ListenAbove() func(any) {
 // see handles an engine event after the node's own checks.
 func (c *Nodes) see(n *Node, v engine.Event) {
 	c.seeStored(n, v)
-	c.seeOwner(n, v)
+	if v, is := v.(event.PhaseChanged); is && v.To == event.Serving {
+		n.resumed(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Epoch)
+	}
 	c.seeFreeze(v)
 	c.emit(n, v)
 }
@@ -204,8 +199,6 @@ func (c *Nodes) Committed(before, after *metastore.State) {
 	c.followOwners()
 	c.followMembers(before)
 	c.followShares(before)
-	c.followTargets()
-	c.followPromotions(before)
 	for _, o := range c.observers {
 		if o.Committed != nil {
 			o.Committed(before, after)

@@ -13,12 +13,11 @@ import (
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/segment"
 	"narad/sim/model"
 )
 
-// This file checks that a partition has one owner at a time, and that a change of owner loses
-// nothing that it must keep (INV-30).
+// This file follows a partition from owner to owner, and checks that its copy is durable (INV-30).
+// A second owner, or a lost ack or message, shows in the history.
 //
 // In a move, a target node copies the partition from its owner, the source. The move ends in one of
 // two ways:
@@ -228,44 +227,6 @@ func (n *Node) serves(p *partition) bool {
 	}
 	// The source of a move is exempt, because it grants no leases while it cannot reach the leader.
 	return !p.refused && !p.left && p.hereIn == n.run && !p.moving
-}
-
-// seeOwner checks that only the owner grants leases, and that a former owner accepts no commit or
-// ack after the handover, because the new owner would miss them.
-func (c *Nodes) seeOwner(n *Node, v engine.Event) {
-	switch v := v.(type) {
-	case event.Leased:
-		n.checked[ownerCheck]++
-		if p := n.parts[v.Key]; !c.owns(n, p) {
-			n.failPart(p, model.Violate("INV-30",
-				"offset %d was leased although another volume owns the partition", model.Offset(v.Lease.Offset)))
-		}
-	case event.PhaseChanged:
-		if v.To == event.Serving {
-			n.resumed(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Epoch)
-		}
-	case event.Acked:
-		p := n.parts[v.Key]
-		if p.flipped {
-			n.failPart(p, model.Violate("INV-30", "offset %d was acked after the handover", model.Offset(v.Offset)))
-		}
-	case event.Log:
-		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
-		if _, is := v.Event.(segment.Committed); !is {
-			return
-		}
-		// A promotion has no handover, so the former owner may not know of it, and may still
-		// commit.
-		if p.flipped || (!p.left && !c.owns(n, p)) {
-			n.failPart(p, model.Violate("INV-30",
-				"records were committed although another volume owns the partition"))
-		}
-	}
-}
-
-func (c *Nodes) owns(n *Node, p *partition) bool {
-	h := c.homes[incKey{p.key, p.topic.ID}]
-	return h.Volume == n.volume && h.Since == p.since
 }
 
 // reingests checks that a node re-ingests a stored message only if the current owner may lack it

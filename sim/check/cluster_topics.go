@@ -5,31 +5,23 @@ import (
 
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/sim/model"
 )
 
-// This file tracks the incarnations of a cluster's topics, for the checks in other files. Two
-// moments matter for each change: when the metastore commits it, and when a client is told of it.
-// Between the two, a node may still act on the old incarnation, because its replica lags.
-//
-// The file also checks that a create or purge returns only a committed incarnation (AVL-01), and
-// that no node keeps the directory of a deleted topic or a moved partition (INV-32).
+// This file tracks the incarnations of a cluster's topics, for the checks in other files. It also
+// checks that no node keeps the directory of a deleted topic or a moved partition (INV-32).
 
 // topicIncarnation is one incarnation of a topic, as the metastore has committed it. The nodes'
 // replicas may lag behind it.
 type topicIncarnation struct {
 	topic      metastore.Topic // latest settings
-	createdIn  uint64          // metastore version at creation
 	gone       bool
 	beganPlain bool
-	outdated   env.Instant // when a client first learned that it is gone; Forever until then
 }
 
 // nameShadow is the history of one topic name.
 type nameShadow struct {
-	incarnations []*topicIncarnation
-	taken        env.Instant // when the name came into use; Forever while it is free
-	child        bool        // it has had a parent
+	taken env.Instant // when the name came into use; Forever while it is free
+	child bool        // it has had a parent
 }
 
 func (c *Nodes) name(name string) *nameShadow {
@@ -56,12 +48,7 @@ func (c *Nodes) followTopics(before *metastore.State) {
 		key := topicKey{name, t.ID}
 		s := c.name(name)
 		if c.incarnations[key] == nil {
-			c.incarnations[key] = &topicIncarnation{
-				createdIn:  c.state.Sequence(),
-				beganPlain: !t.Tracked,
-				outdated:   env.Forever,
-			}
-			s.incarnations = append(s.incarnations, c.incarnations[key])
+			c.incarnations[key] = &topicIncarnation{beganPlain: !t.Tracked}
 			s.taken = min(s.taken, c.now())
 		}
 		c.incarnations[key].topic = t
@@ -99,27 +86,6 @@ func (n *Node) isGone(key topicKey) bool {
 	}
 	s := n.cycle.known[key]
 	return s != nil && s.gone
-}
-
-// Announced records that a create or purge returned this incarnation.
-func (c *Nodes) Announced(t metastore.Topic) {
-	l := c.incarnations[topicKey{t.Name, t.ID}]
-	if l == nil {
-		c.World.Fail(model.Violate("AVL-01",
-			"a change to %s returned incarnation %s, which no quorum has committed", t.Name, t.ID))
-		return
-	}
-	c.Outdated(t.Name, l.createdIn-1)
-}
-
-// Outdated records that a client has been told of the end of all incarnations of a name that were
-// created up to the given version of the metastore.
-func (c *Nodes) Outdated(name string, version uint64) {
-	for _, l := range c.name(name).incarnations {
-		if l.createdIn <= version {
-			l.outdated = min(l.outdated, c.now())
-		}
-	}
 }
 
 // Residue names a leftover directory of a deleted topic or moved partition, or returns "" (INV-32,

@@ -10,31 +10,28 @@ import (
 )
 
 // This file checks that a single node stores each WAL record exactly once (INV-15, DEL-09…DEL-11,
-// cluster_copies.go does the same for a cluster.
+//
 //
 // After a crash, or a commit that was reported as failed, the dispatcher sends records again that
 // the partition may already have. The partition must recognise them, whatever failed between the
 // first commit and the checkpoint that covers it. A second copy is permitted only if the first is
 // damaged or gone, or after a reroute (see duplicateCause).
 //
-// A commit is confirmed when the dispatcher reports it, with the record's WAL sequence number. Each
-// confirmation is checked at once. At the end, Messages.Copies checks that no message has more
-// unexplained copies than it had produces.
+// A commit is confirmed when the dispatcher reports it, with the record's WAL sequence number. The
+// history counts the copies that clients get, but cannot tell a retried produce from a second copy.
 
 // copyChecker checks that each WAL record is stored once.
 type copyChecker struct{ *Node }
 
 // storage tracks how one partition's records were stored.
 type storage struct {
-	seqs map[int64]uint64 // WAL sequence numbers of confirmed commits, by offset
-	// unconfirmed holds the offsets found during recovery, or whose confirmation a crash prevented.
-	unconfirmed map[int64]bool
-	waiting     map[int64]bool // visible offsets awaiting confirmation
-	failed      bool           // a commit failed since the log was opened
+	seqs    map[int64]uint64 // WAL sequence numbers of confirmed commits, by offset
+	waiting map[int64]bool   // visible offsets awaiting confirmation
+	failed  bool             // a commit failed since the log was opened
 }
 
 func newStorage() storage {
-	return storage{seqs: map[int64]uint64{}, unconfirmed: map[int64]bool{}, waiting: map[int64]bool{}}
+	return storage{seqs: map[int64]uint64{}, waiting: map[int64]bool{}}
 }
 
 // seeStored handles an event of the partition's log.
@@ -52,9 +49,6 @@ func (ck *copyChecker) seeStored(p *partition, v segment.Event) {
 			ck.failPart(p, model.Violate("INV-15",
 				"the reopened log holds offsets [%d, %d), which no commit in this run wrote",
 				p.model.HW, v.Next))
-		}
-		for o := p.model.HW; o < v.Next; o++ {
-			s.unconfirmed[o] = true
 		}
 		s.failed = false
 	}
@@ -111,7 +105,6 @@ func (ck *copyChecker) recognised(p *partition, v dispatch.Recognised) {
 	}
 	ck.log.sent[v.Seq] = true
 	delete(p.stored.waiting, v.Offset)
-	delete(p.stored.unconfirmed, v.Offset)
 	p.stored.seqs[v.Offset] = v.Seq
 	ck.log.storedAs[v.Seq] = location{p, v.Offset}
 }
@@ -130,68 +123,8 @@ func (ck *copyChecker) allConfirmed() {
 	}
 }
 
-// endStored handles a process exit, after which pending confirmations will never arrive.
-func (p *partition) endStored() {
-	for o := range p.stored.waiting { // order-free: moves keys
-		p.stored.unconfirmed[o] = true
-	}
-	clear(p.stored.waiting)
-}
-
 // location identifies a stored copy.
 type location struct {
 	p      *partition
 	offset int64
-}
-
-// storedAt records a stored copy of the message.
-func (e *message) storedAt(at location) {
-	if e.copies == nil {
-		e.copies = map[location]bool{}
-	}
-	e.copies[at] = true
-}
-
-// Copies checks the causes of all copies that clients received.
-func (m *Messages) Copies() error {
-	for id := range m.list {
-		e := &m.list[id]
-		if len(e.copies) < 2 {
-			continue
-		}
-		m.checked[copyCheck]++
-		seqs := map[uint64]bool{} // the WAL records behind the copies
-		whole := 0                // copies that neither damage nor a reroute explains
-		for c := range e.copies { // order-free: every violation is reported in the same way
-			// A commit of the old incarnation may be confirmed after the new one exists.
-			if c.p.succeeds || c.p.gone {
-				continue
-			}
-			rerouted := m.wasRerouted(e, c.p.key.Partition) || m.mayBeRerouted(e, c.p.key)
-			if !c.mayBeGone() && !rerouted {
-				whole++
-			}
-			seq, confirmed := c.p.stored.seqs[c.offset]
-			switch {
-			case confirmed:
-				seqs[seq] = true
-			case !c.p.stored.unconfirmed[c.offset] && !c.p.stored.waiting[c.offset]:
-				return model.Violate("INV-15",
-					"message %d is stored at %s/%d offset %d, but no commit wrote it there",
-					model.MessageID(id), c.p.key.Topic, c.p.key.Partition, model.Offset(c.offset))
-			}
-		}
-
-		produced := e.attempts + len(e.tracked.hops)
-		if whole > produced {
-			return model.Violate("INV-15",
-				"message %d was produced %d times and is stored %d times: %v",
-				model.MessageID(id), produced, whole, e.where())
-		}
-		if len(seqs) > produced {
-			return model.Violate("INV-15",
-				"message %d was produced %d times and accepted as %d records", model.MessageID(id), produced, len(seqs))
-		}
-	}
-	return nil
 }

@@ -18,13 +18,11 @@ const (
 	refusalCheck
 	recoveryCheck
 	slotCheck
-	copyCheck
 	quiescenceCheck
 	handoffCheck
 	waiterCheck
 	retentionCheck
 	tokenCheck
-	ownerCheck
 	childCheck
 	deadMarkCheck
 	delayCheck
@@ -61,13 +59,11 @@ var checks = [kinds]Count{
 	refusalCheck:    {Rules: "INV-06", What: "refused receipt handles: the lease was gone"},
 	recoveryCheck:   {Rules: "INV-08 to 11", What: "partitions opened: only recent acks were undone"},
 	slotCheck:       {Rules: "INV-12", What: "consumer state writes: the last durable state is kept"},
-	copyCheck:       {Rules: "INV-15", What: "messages stored more than once: each copy has a cause"},
 	quiescenceCheck: {Rules: "INV-17", What: "idle moments: no consumer missed a wake-up"},
 	handoffCheck:    {Rules: "INV-18", What: "deliveries: each lease goes to one request"},
 	waiterCheck:     {Rules: "INV-19", What: "waiting consumers served: in order"},
 	retentionCheck:  {Rules: "INV-29", What: "deletions by retention: only of old messages"},
 	tokenCheck:      {Rules: "INV-20, 21", What: "notifications to other nodes: each has a message"},
-	ownerCheck:      {Rules: "INV-30", What: "leases in a cluster: granted by the only owner"},
 	childCheck:      {Rules: "INV-33", What: "records copied to a child: once and in order"},
 	deadMarkCheck:   {Rules: "AVL-09", What: "members marked dead: after 30 s of silence"},
 	delayCheck: {

@@ -2,7 +2,6 @@ package check
 
 import (
 	"errors"
-	"strings"
 
 	"narad/committer"
 	"narad/engine/event"
@@ -150,10 +149,7 @@ func (n *Node) reachedBy(k base.Key, err error) *reached {
 	r := &p.slots.reached
 	switch {
 	case err != nil:
-		text := err.Error()
-		if strings.Contains(text, ": stat ") || strings.Contains(text, ": reopen ") {
-			r.statFailed = true
-		}
+		r.statFailed = r.statFailed || failedAt(err, "stat") || failedAt(err, "open")
 	case r.statFailed:
 		r.statFailed = false
 		n.Goal("S-18") // a lookup failed with EIO and was retried

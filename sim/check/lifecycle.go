@@ -589,7 +589,6 @@ func (n *Node) Belongs(id int, d *engine.Delivery) error {
 			"message %d was delivered with nonce %d, which no lease table for %s/%d ever issued",
 			model.MessageID(id), d.Handle.Nonce, d.Topic, d.Partition)
 	}
-	n.Messages.list[id].storedAt(location{p, d.Offset})
 	createdAt := n.cycle.known[topicKey{d.Topic, p.topic.ID}].createdAt
 	end, known := n.Messages.respondedBy(id)
 	createdLater := known && createdAt >= 0 && end < createdAt

@@ -57,7 +57,6 @@ type message struct {
 	// deliveries counts deliveries to clients.
 	deliveries int
 	acked      bool // a client's ack succeeded
-	copies     map[location]bool
 	tracked    attributes
 
 	// These are the totals by which wall clocks had been stepped before the first attempt.
@@ -270,15 +269,6 @@ func Batch(responses []*engine.Delivery, asked, fits int) error {
 
 // Acked records that an ack has succeeded.
 func (m *Messages) Acked(id int) { m.list[id].acked = true }
-
-// where lists the message's stored copies for an error message.
-func (e *message) where() (places []string) {
-	for c := range e.copies { // order-free: sorted below
-		places = append(places, fmt.Sprintf("%s/%d %d", c.p.key.Topic, c.p.key.Partition, c.offset))
-	}
-	slices.Sort(places)
-	return places
-}
 
 // Len returns the number of messages created so far.
 func (m *Messages) Len() int { return len(m.list) }

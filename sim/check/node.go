@@ -152,7 +152,7 @@ func (n *Node) Listen() func(engine.Event) {
 	for _, p := range n.order {
 		p.logClosed = false
 		p.openLogs = 0
-		p.endStored()
+		clear(p.stored.waiting)
 	}
 	// Set booted now, and not only once the engine serves. If this run crashes during recovery,
 	// safeAtCrash must not credit it with saving the acks of the previous run.

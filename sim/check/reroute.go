@@ -119,13 +119,6 @@ func (ck *rerouteChecker) duplicateCause(seq uint64, at location, p *partition) 
 	return ""
 }
 
-// mayBeRerouted is like wasRerouted, for a dead letter or a redriven message.
-func (m *Messages) mayBeRerouted(e *message, at engine.Key) bool {
-	return e.hopsTo(at.Topic) > 0 && slices.ContainsFunc(m.reroutes, func(way reroute) bool {
-		return way.topic == at.Topic && way.to == at.Partition
-	})
-}
-
 // wasRerouted reports whether a reroute may have brought a message to a partition.
 func (m *Messages) wasRerouted(e *message, partition int32) bool {
 	return slices.ContainsFunc(m.reroutes, func(way reroute) bool {

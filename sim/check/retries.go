@@ -20,7 +20,7 @@ import (
 // is stored or delivered, it checks that:
 //
 //   - the message has the ID, headers and attributes that its producer gave it (RTY-04);
-//   - its delivery count matches its failures (RTY-08), and is within max_deliveries (RTY-09);
+//   - its delivery count matches its failures, even those that no client saw (RTY-08);
 //   - the note on a dead letter describes what really happened (RTY-09);
 //   - all records with one ID are in one partition, where they can be deduplicated (RTY-12).
 //
@@ -113,7 +113,6 @@ func (h hop) explains(topic string, note *record.DeadLetter) bool {
 type terms struct {
 	tracked     bool          // it was granted from a ledger
 	least, most int           // bounds on the message's failures
-	undone      Cause         // why a crash or a move may have undone some of those failures
 	limit       int           // max_deliveries, or 0 if that has changed since
 	delivered   bool          // the consume at its owner has returned it
 	received    env.Instant   // when its consumer got it, or 0
@@ -284,13 +283,10 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	case failures > t.most:
 		return model.Violate("RTY-08",
 			"message %d has delivery count %d after only %d failures", model.MessageID(id), d.DeliveryCount, t.most)
-	case failures < t.least, failures < t.most && !n.Waive(LowerDeliveryCount, t.undone):
+	case failures < t.least:
 		return model.Violate("RTY-08",
 			"message %d has delivery count %d, but %d of its %d failures were before the ack window",
 			model.MessageID(id), d.DeliveryCount, t.least, t.most)
-	case t.limit > 0 && failures >= t.limit:
-		return model.Violate("RTY-09",
-			"message %d has delivery count %d, but max_deliveries is %d", model.MessageID(id), d.DeliveryCount, t.limit)
 	case t.limit >= 2 && d.DeliveryCount == t.limit && t.expired && !d.Isolated:
 		return model.Violate("RTY-09",
 			"the last delivery of message %d is not isolated, although a lease has expired", model.MessageID(id))

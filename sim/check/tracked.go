@@ -217,7 +217,6 @@ func (ck *trackedChecker) leasedTracked(p *partition, v event.Leased, now model.
 	m := p.model.Message(o)
 	t := &terms{
 		tracked:  p.model.Tracked(),
-		undone:   Cause(m.Undone),
 		limit:    p.model.Policy().MaxDeliveries,
 		began:    v.At,
 		offset:   o,
@@ -235,14 +234,7 @@ func (ck *trackedChecker) leasedTracked(p *partition, v event.Leased, now model.
 	if t.tracked {
 		ck.checked[delayCheck]++
 	}
-	forward, err := p.model.Early(o, now)
-	ck.failPart(p, err)
-	if forward {
-		ck.Waive(EarlyDelivery, clockSetForward)
-	}
-	if p.model.WasAcked(o) && t.tracked {
-		ck.Waive(UndoneAck, cmp.Or(t.undone, TopicSwitched))
-	}
+	ck.failPart(p, p.model.Early(o, now))
 	if k := p.recordAt(o); k != nil && k.hashed {
 		ck.duplicates.checkNotDuplicate(p, k)
 	}

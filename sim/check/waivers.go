@@ -9,7 +9,7 @@ import (
 
 // This file lists everything that the checks tolerate, and the causes for which they do.
 //
-// Some faults permit behaviour that is otherwise a violation: a crash may undo a recent ack, for
+// Some faults permit behaviour that is otherwise a violation: a pause may make a tick late, for
 // example. If checks simply looked away during faults, nobody could tell how little they had
 // proved. So a check first finds the deviation, and then asks [Node.Waive] whether a cause permits
 // it. That counts the waiver, and a campaign (a series of simulations) can report how much it
@@ -43,16 +43,13 @@ const (
 	Overtaking         Deviation = "record committed after a later one"
 	LongTurn           Deviation = "two turns of the round robin in a row"
 	WrongTimestamp     Deviation = "wrong timestamp"
-	ReplayAfterRemoval Deviation = "replay from a purged or deleted topic"
 )
 
 // Deviations in acks, leases and failure counts.
 const (
-	UndoneAck          Deviation = "acked message delivered again"
-	LongerAckWindow    Deviation = "longer ack window"
-	UncountedFailure   Deviation = "uncounted failure"
-	LowerDeliveryCount Deviation = "lower delivery count"
-	LapsedHold         Deviation = "lapsed hold"
+	LongerAckWindow  Deviation = "longer ack window"
+	UncountedFailure Deviation = "uncounted failure"
+	LapsedHold       Deviation = "lapsed hold"
 )
 
 // Deviations in time.
@@ -69,7 +66,6 @@ const (
 	WrongWait     Deviation = "consume waited too long or too briefly"
 	SlowProduce   Deviation = "slow produce"
 	LongFreeze    Deviation = "partition frozen too long"
-	UnwantedMove  Deviation = "move to a leaving member not cancelled"
 )
 
 // Deviations in the outcome of a request or of background work.

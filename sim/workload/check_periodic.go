@@ -51,7 +51,6 @@ func (f *clusterRun) watchNodes() {
 	for !f.stopping {
 		f.e.Sleep(f.plan.Traffic/100 + 37*time.Millisecond)
 		f.check.DeadMarks()
-		f.check.UnwantedMoves()
 		f.checkNodes()
 	}
 }

@@ -51,7 +51,7 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 	case err == nil:
 		id, verr := r.messages.Replayed(n.site(), d)
 		if verr == nil && r.cluster != nil {
-			verr = r.cluster.check.Replayed(id, d, asked)
+			verr = r.cluster.check.Replayed(id, d)
 		} else if verr == nil {
 			verr = n.check.Replayed(before, offset, id)
 		}

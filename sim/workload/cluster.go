@@ -47,9 +47,6 @@ func (r *run) formCluster() *clusterRun {
 	}
 	r.cluster = f
 	f.check.Prompt = r.plan.Cluster.Prompt
-	if r.uses(fullBatches) {
-		f.check.ClientAcks = ackBatch.limit
-	}
 
 	if len(r.nodes) > 1 {
 		f.formQuorum()

@@ -4,16 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"narad/cluster"
+	"narad/cluster/transport/wire"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/record"
-	"narad/sim"
 	"narad/sim/check"
 )
 
@@ -232,7 +230,6 @@ func (n *node) inBudget(topic string) (end func()) {
 func isUnavailable(err error) bool { return errors.Is(err, engine.ErrUnavailable) }
 
 // isAway reports whether a request failed because a partition's owner could not serve it.
-
 func isAway(err error) bool { return isUnavailable(err) || errors.Is(err, private.ErrOwnerSilent) }
 
 // explains reports whether err is a kind of error that a fault on another node can cause, in a
@@ -249,7 +246,7 @@ func (f *clusterRun) explains(
 	}
 	path := f.check.Path(n.check, topic, partition)
 	cause := f.check.CauseOrLag(asked, path...)
-	if cause == "" && strings.Contains(err.Error(), "has not caught up") {
+	if cause == "" && isUnavailable(err) {
 		// A node whose membership lease has expired responds with 503 until its next heartbeat
 		//
 		cause = f.check.LeaseExpiry(asked, path...)
@@ -264,16 +261,13 @@ func (f *clusterRun) explains(
 // hadDiskFault reports whether a disk in the cluster has failed. f is nil in single-node mode.
 func (f *clusterRun) hadDiskFault() bool { return f != nil && f.diskFailed }
 
-// isPeerIOError is like ioError for errors from a peer, which arrive only as text.
+// isPeerIOError is like ioError, for a request that may have been served by a peer. A peer's reply
+// has no status for errors of the disk, and reports them as failures.
 func (f *clusterRun) isPeerIOError(err error) bool {
-	causes := append(sim.DiskErrors(), record.ErrChecksum, record.ErrMagic,
-		engine.ErrNotPlaced, engine.ErrDiskFull, engine.ErrDiskStalled)
-	for _, cause := range causes {
-		if f.diskFailed && strings.Contains(err.Error(), cause.Error()) {
-			return true
-		}
-	}
-	return false
+	is := func(cause error) bool { return errors.Is(err, cause) }
+	return f.diskFailed && (wire.StatusOf(err) == wire.Failed || ioError(err) ||
+		is(engine.ErrRefused) || is(engine.ErrNotPlaced) ||
+		is(engine.ErrDiskFull) || is(engine.ErrDiskStalled))
 }
 
 // disconnectingClient is a client that disconnects after a delay.

@@ -133,7 +133,6 @@ func (f *clusterRun) change(
 	var t metastore.Topic
 	var err error
 	asked := f.e.Now()
-	version := f.quorum.State().Sequence()
 	finished := n.history.ending(name)
 	got := n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { t, err = do(n.member) })
 	if got == responded && err == nil && op != model.TopicCreate {
@@ -157,10 +156,6 @@ func (f *clusterRun) change(
 		}
 		out.Result = model.TopicUnknown
 		ret = 0
-	case op == model.TopicDelete:
-		f.check.Outdated(name, version)
-	default:
-		f.check.Announced(t)
 	}
 	n.history.lifecycles.of(name).Add(0, op, out, int64(asked), ret)
 	return out.Result != model.TopicUnknown

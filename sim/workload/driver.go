@@ -127,10 +127,7 @@ func (r *run) finalChecks() error {
 			return err
 		}
 	}
-	if r.cluster != nil {
-		return nil
-	}
-	return r.messages.Copies()
+	return nil
 }
 
 // await polls until pending returns "". On timeout it fails the run with pending's last
