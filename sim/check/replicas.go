@@ -81,9 +81,6 @@ type sightings struct {
 	lost      bool // see restores.go
 }
 
-// Next returns the number of the next message.
-func (c *Replicas) Next() int { return len(c.sent) }
-
 // New registers a message, unless it is known. It must name its incarnation.
 func (c *Replicas) New(id int, m engine.Message) {
 	for len(c.sent) <= id { // messages need not be sent in the order of their numbers
@@ -113,14 +110,6 @@ func (c *Replicas) child(name string) int {
 
 // Sending records the start of a produce.
 func (c *Replicas) Sending(id int) { c.sent[id].attempts++ }
-
-// SendingTo records that a produce has reached a different incarnation from the one that its
-// message names. The message then belongs to that one, but only if this is its first attempt.
-func (c *Replicas) SendingTo(id int, incarnation engine.Incarnation) {
-	if m := c.sent[id]; m.attempts == 1 && m.acceptedAt == env.Forever {
-		m.Incarnation = incarnation
-	}
-}
 
 // Responded records the response to a produce.
 func (c *Replicas) Responded(id int, err error) {

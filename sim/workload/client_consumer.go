@@ -230,7 +230,11 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 	if q.err == nil && q.count > 0 {
 		c.node.run.verify(check.Batch(q.deliveries, q.count, q.fits))
 	}
-	if !c.node.blackBox {
+	switch n := c.node; {
+	case n.blackBox:
+	case slices.Contains(n.run.copying, c.spec.Name):
+		n.check.Received(q.deliveries, q.req.Visibility)
+	default:
 		c.checkResponse(q)
 	}
 	if q.err != nil {

@@ -43,7 +43,7 @@ func withChildren(f *clusterRun) part {
 		parent:     f.plan.Topics[0].Name,
 		names:      f.drawChildren(),
 	}
-	y.children = check.NewChildren(f.check, y.parent, y.names)
+	y.children = f.followChildren(y.parent, y.names)
 	f.fanout = fanout.Settings{
 		BatchRecords: pick(f.w, 0, 1, 5), BatchBytes: pick(f.w, 0, 0, 5*f.plan.Size),
 		Linger: pick(f.w, 0, -1, time.Second),
@@ -52,6 +52,12 @@ func withChildren(f *clusterRun) part {
 		Observer: y.children.Observer(), pending: y.children.Pending, report: y.report,
 		traffic: y.forEach(y.manage), drain: y.forEach(y.drainChild),
 	}
+}
+
+// followChildren returns the checker of a parent's local children, which a part must observe.
+func (f *clusterRun) followChildren(parent string, names []string) *check.Children {
+	f.copying = append(f.copying, names...)
+	return check.NewChildren(f.check, parent, names)
 }
 
 func (y *fanoutOperator) forEach(task func(child string)) func() {
@@ -190,16 +196,9 @@ func (y *fanoutOperator) drainChild(child string) {
 			y.togglePause(child)
 		}
 		c.node = y.anyNode()
-		q := c.newCall(0)
-		q.count = y.size(consumeBatch, 30)
-		if c.node.call("consume", time.Minute, q.ask) != responded || q.err != nil {
+		got := c.take(y.size(consumeBatch, 30), 0, 0)
+		if got == nil {
 			continue
-		}
-		c.node.check.Received(q.deliveries, 0)
-		var got []held
-		for _, d := range q.deliveries {
-			id, _ := check.MessageID(d.Payload)
-			got = append(got, held{message: id, handle: d.Handle, delivery: d})
 		}
 		c.settleBatch(got, private.OpAck)
 	}

@@ -142,7 +142,7 @@ func (f *clusterRun) named(name string) *node {
 // open opens the node in a new process. Every workload and the scenario player come here.
 func (n *node) open(e *env.Env) (*engine.Internals, error) {
 	f := n.run.cluster
-	if f == nil && !(n.run.plan.FromFile && n.blackBox) {
+	if f == nil && !n.run.playsBlackBoxes() {
 		return n.openEngine(e) // its clients need nothing above the engine
 	}
 	var o clusternode.Options

@@ -45,7 +45,7 @@
 //	load_*.go       the parts for tracked, durable and ordered topics, a steady load, and others
 //	replicas*.go    the part for topics with three copies; restore*.go, for restores from backups
 //	script*.go      situations that chance would rarely produce
-//	play*.go        scenario files, whose steps replace the traffic
+//	play*.go        the part that plays a scenario file, in place of all others
 //	situations*.go  the table of short scenarios that [EnumeratedProfile] plays
 //	history*.go     the record of what clients saw, which package history judges
 //	check_*.go      the calls of package check; outside.go has those for black boxes

@@ -84,6 +84,9 @@ func (r *run) drainUntil(pending func() string) {
 		rule = "REP-02"
 	}
 	limit := r.drainLimit(r.messages.Len()) + r.copyTime()
+	if r.scenario != nil {
+		limit = 2 * (limit + r.hiding) // see drainLoop
+	}
 	r.await(rule, "not everything was delivered and acked", limit, pending)
 	r.drained = true
 	r.clients.Wait()
@@ -93,7 +96,7 @@ func (r *run) drainUntil(pending func() string) {
 // nothing more is ready.
 func (c *consumer) drainLoop() {
 	r := c.node.run
-	for {
+	for start := r.e.Now(); ; {
 		over, wait := r.drained, time.Second
 		if over {
 			wait = 0
@@ -102,6 +105,8 @@ func (c *consumer) drainLoop() {
 		case c.sweep(wait):
 		case over:
 			return
+		case r.scenario != nil: // whose delays may last for days
+			r.e.Sleep(20*time.Millisecond + r.e.Now().Sub(start)/4)
 		default:
 			r.e.Sleep(20 * time.Millisecond)
 		}
@@ -120,9 +125,10 @@ func (r *run) copyTime() time.Duration {
 // pending describes the first thing that a drain still has to wait for, or returns "".
 func (r *run) pending() (why string) {
 	switch f := r.cluster; {
+	case !r.followed():
 	case f == nil:
 		why = r.undrained()
-	case r.followed():
+	default:
 		why = f.check.Pending()
 	}
 	for _, p := range r.parts {
@@ -131,7 +137,7 @@ func (r *run) pending() (why string) {
 		}
 	}
 	// In a cluster, a message may be on its way between two drained nodes.
-	if why == "" && r.cluster != nil {
+	if why == "" && (r.cluster != nil || !r.followed()) {
 		why = r.recorders[0].awaited(r.topics())
 	}
 	return why

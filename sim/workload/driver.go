@@ -34,13 +34,19 @@ func (r *run) drive() error {
 	if r.plan.Cluster != nil {
 		r.formCluster()
 	}
-	for _, build := range builders {
-		r.addPart(build(r))
+	limit := r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) +
+		max(scriptTime, clusterTime) + r.delayTime()
+	if r.scenario != nil { // which brings its own clients and faults, and may sleep for years
+		r.addPlayer()
+		limit = 0
+	} else {
+		r.addPart(part{setUp: r.switchAllOn, heal: r.heal, scripts: r.awaitReclaimed})
+		for _, build := range builders {
+			r.addPart(build(r))
+		}
 	}
 
 	r.w.Go("driver", r.phases)
-	limit := r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) +
-		max(scriptTime, clusterTime) + r.delayTime()
 	if err := r.w.Run(r.watch.limit(limit)); err != nil {
 		return err
 	}
@@ -54,23 +60,16 @@ func (r *run) drive() error {
 
 // phases is the task that drives a run. The fields of [part] describe the phases.
 func (r *run) phases() {
-	for _, n := range r.nodes {
-		r.switchOn(n)
-	}
-	if f := r.cluster; f != nil { // a single node's clients create its topics, amid the faults
-		f.setUp()
-	}
 	r.inTurn(func(p *part) func() { return p.setUp })
 
 	r.startAll("actor", func(p *part) func() { return p.traffic })
+	r.inTurn(func(p *part) func() { return p.steps })
 	r.sleep(r.plan.Traffic)
 	r.endTraffic()
 	r.inTurn(func(p *part) func() { return p.lastFaults })
 
-	r.heal()
 	r.inTurn(func(p *part) func() { return p.heal })
 	r.drain()
-	r.awaitReclaimed()
 
 	r.inTurn(func(p *part) func() { return p.scripts })
 	r.inTurn(func(p *part) func() { return p.audit })
@@ -154,6 +153,17 @@ func (r *run) rest(d time.Duration) bool {
 		r.e.Sleep(min(end.Sub(r.e.Now()), r.plan.Traffic/20+time.Millisecond))
 	}
 	return !r.stopping
+}
+
+// switchAllOn starts the nodes, and gives a cluster its topics. A single node's clients create its
+// topics, amid the faults.
+func (r *run) switchAllOn() {
+	for _, n := range r.nodes {
+		r.switchOn(n)
+	}
+	if f := r.cluster; f != nil {
+		f.setUp()
+	}
 }
 
 // switchOn boots a node and reboots it whenever its process exits.

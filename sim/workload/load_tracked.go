@@ -258,7 +258,7 @@ func (c *consumer) drawVisibility() time.Duration {
 func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	n, r := q.node, q.node.run
 	nothing := func(*engine.Internals) {}
-	if r.plan.Tracked.Entries == 0 && !r.plan.hasReplicas() {
+	if r.plan.Tracked.Entries == 0 && !r.plan.hasReplicas() && !r.playsBlackBoxes() {
 		return nothing
 	}
 	mayBeEmbedded := r.plan.Machines == 1 && !q.internal && !q.abandoned && !r.plan.FromFile

@@ -102,7 +102,8 @@ func (r *run) addNode(name string) {
 		VariedErrors: true,
 	})
 	n := &node{run: r, name: name, m: m}
-	n.blackBox = r.plan.hasReplicas() || r.plan.hasRestores() || r.plan.service() != ""
+	n.blackBox = r.plan.hasReplicas() || r.plan.hasRestores() || r.plan.service() != "" ||
+		r.playsBlackBoxes()
 	n.history = r.recorderOf(n, offset)
 	n.newChecker()
 	n.m.OnCrash = n.crashed

@@ -16,6 +16,8 @@ type part struct {
 	setUp func()
 	// traffic runs alongside the clients and the faults, until soon after run.stopping is set.
 	traffic func()
+	// steps runs alongside the traffic, which lasts at least until it returns.
+	steps func()
 	// lastFaults runs once the traffic has ended, before the faults do.
 	lastFaults func()
 	// heal runs once the faults have ended. It undoes whatever would hold up the drain.

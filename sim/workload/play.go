@@ -9,7 +9,6 @@ import (
 
 	"narad/engine"
 	"narad/env"
-	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/check"
@@ -18,20 +17,19 @@ import (
 	"narad/sim/scenario"
 )
 
-// The files play*.go run a scenario file on the nodes, clients and checkers of the random profiles.
-// This file sets the run up, plays the steps in order, and then heals and drains, so that the usual
-// final checks apply to every scenario.
+// The files play*.go are the part that plays a scenario file. Its steps take the place of the other
+// parts' clients and faults, and of the supervisors that restart nodes. The driver then drains the
+// topics and judges the run, like any other.
 //
-// play_requests.go has the clients' steps, play_faults.go and play_members.go the faults, and
-// play_damage.go and play_promises.go the damage to files. play_referee.go makes the calls of the
-// scenarios that the nodes' checkers cannot follow.
+// play_requests.go has the clients' steps, play_faults.go and play_members.go the faults,
+// play_children.go the child topics, and play_damage.go and play_losses.go the damage to files.
 
 // Playing returns the options that play a scenario, and record what happens in r.
 func Playing(r *scenario.Run) Options { return Options{Seed: r.Seed, play: r} }
 
-// scenarioPlan returns a plan in which nothing goes wrong by itself. In a random run, FaultGap and
-// Churn start tasks that inject faults and change topics. Here they start nothing, and only tell
-// the clients' checks which errors to allow.
+// scenarioPlan returns a plan in which nothing goes wrong by itself. In a random run, FaultGap,
+// Churn and the limits start tasks that inject faults and change topics. Here they only tell the
+// clients' checks which errors to allow.
 func scenarioPlan(s *scenario.Scenario) plan {
 	p := plan{
 		Machines: s.Nodes, Latency: steadyLatency(), SharedReads: true, FromFile: true,
@@ -39,18 +37,16 @@ func scenarioPlan(s *scenario.Scenario) plan {
 		Segment: s.Storage.SegmentBytes, WALSegment: s.Storage.WALSegmentBytes,
 		Preallocate: s.Storage.Preallocate, ScrubInterval: s.Storage.ScrubInterval,
 	}
-	p.Throttles = s.HasLimits()
+	p.Churn = time.Second // any fault may keep a topic from being created
+	p.Throttles, p.LimitsSize = s.HasLimits(), s.HasLimits()
 	if s.Storage.Zstd {
 		p.Codec = record.CodecZstd
 	}
 	if s.Nodes > 1 {
-		p.Cluster = &clusterPlan{Net: healthyNet, Lag: 10 * time.Millisecond}
+		p.Cluster = &clusterPlan{Net: healthyNet, Lag: 10 * time.Millisecond, Roam: 100}
 	}
 	if s.Has("fail-disk", "fill-disk") {
 		p.FaultGap = time.Second
-	}
-	if s.Has("purge", "delete", "grow", "lose-disk") {
-		p.Churn = time.Second
 	}
 	for _, t := range s.Topics {
 		if t.Remote {
@@ -74,12 +70,13 @@ type player struct {
 	endedAt   time.Duration // when the last step was over
 	startedAt env.Instant   // when a node last booted
 
-	// referee judges the run if the nodes' checkers cannot, and is nil otherwise.
-	referee  *referee
-	children map[string]*check.Children // by parent
+	children   map[string]*check.Children // by parent
+	remote     *check.Replicas            // judges the remote child of black boxes, and is nil without one
+	background *env.Group                 // the steps that end in &
 
-	numbers map[string]int   // of the messages, by name
-	sent    []engine.Message // by number
+	numbers map[string]int         // of the messages, by name
+	sent    []engine.Message       // by number
+	sentBy  map[int]*scenario.Step // the latest produce of each number
 	leases  map[string][]*lease
 	shipped []scenario.Delivery // to the remote child, since it was last drained
 
@@ -95,103 +92,79 @@ type player struct {
 	onHeal, atEnd []func()
 	troubledUntil env.Instant // see lasts
 
-	members part // empty unless nodes join or leave
 	damages
 	damagedFiles []damage // all that steps have done, oldest first
 }
 
-// play runs a scenario and then the final checks.
-func (r *run) play(out *scenario.Run) error {
+// playsBlackBoxes reports whether the run plays a scenario with damage, or with a topic, that the
+// nodes' checkers do not model.
+func (r *run) playsBlackBoxes() bool {
+	s := r.scenario
+	return s != nil && (s.HasDamage() || slices.ContainsFunc(s.Topics, func(t *scenario.Step) bool {
+		unfollowed := t.Parent != "" && (s.Nodes == 1 || t.Spec.DeadLetterTopic != "")
+		return unfollowed || t.Spec.Replicas > 1 || s.Edited(t.Topic).DurableLeases
+	}))
+}
+
+// addPlayer adds the parts that play the run's scenario.
+func (r *run) addPlayer() {
+	out := r.scenario
 	*out = scenario.Run{Scenario: out.Scenario, Seed: out.Seed, Nth: out.Nth}
 	out.Results = map[*scenario.Step]*scenario.Result{}
 	p := &player{
-		run: r, out: out, striking: r.e.NewGroup(),
-		children: map[string]*check.Children{}, numbers: map[string]int{}, leases: map[string][]*lease{},
+		run: r, out: out, striking: r.e.NewGroup(), background: r.e.NewGroup(),
+		children: map[string]*check.Children{}, leases: map[string][]*lease{},
+		numbers: map[string]int{}, sentBy: map[int]*scenario.Step{},
 		tearing: map[*node]*scenario.Result{}, isolated: map[*node]bool{},
 	}
 	p.backups = map[*disk.Disk]*disk.Disk{}
-	r.clients = r.e.NewGroup()
 	r.draining = true // keeps the nodes and clients from adding faults of their own
-	p.setUp()
-	r.w.Go("client", p.script)
-	if out.Err = r.w.Run(0); out.Err == nil && !r.over {
-		out.Err = p.finalChecks()
+	r.staying, r.hiding = true, out.Horizon()
+	for _, n := range p.nodes {
+		p.hook(n)
 	}
-	if out.Err == nil {
-		p.recordDamage()
-		out.Err = r.checkHistories()
-		out.Promises = r.promises
+	if f := p.cluster; f != nil && !r.followed() {
+		f.replicas = &replicasRun{clusterRun: f, judge: &check.Replicas{Now: r.w.Now}}
 	}
-	if out.Err == nil && r.verdict.Unknown > 0 {
-		out.Err = errors.New("a history check timed out")
+	r.addPart(part{
+		setUp: p.setUp, steps: p.playSteps, lastFaults: p.awaitLastFaults, heal: p.heal,
+		drain: p.tendDrain, audit: p.checkPurges, producing: p.producing,
+		pending: func() string { p.recordDamage(); return "" }, // before the history is asked
+		verdict: func() error { p.recordDamage(); return nil },
+	})
+	for _, t := range out.Topics {
+		p.addChildren(t.Topic)
 	}
-	return out.Err
+	if p.changesMembers() {
+		m := members(p.cluster)
+		m.pending = p.changingMember
+		r.addPart(m)
+	}
+}
+
+// tellScenario gives the run's scenario, if it has one, its verdict. It returns the run's error.
+func (r *run) tellScenario(err error) error {
+	if r.scenario == nil {
+		return err
+	}
+	if err == nil && r.verdict.Unknown > 0 {
+		err = errors.New("a history check timed out")
+	}
+	r.scenario.Promises, r.scenario.Err = r.promises, err
+	return err
 }
 
 func (p *player) setUp() {
-	for i := range p.plan.Machines {
-		p.addNode(fmt.Sprint("n", i+1))
-	}
-	if p.plan.Cluster != nil {
-		p.formCluster().staying = true
-	}
-	if needsReferee(p.out.Scenario) {
-		p.referee = p.newReferee()
-	}
-	for _, n := range p.nodes {
-		n.blackBox = p.referee != nil
-		p.hook(n)
-	}
-	for _, t := range p.out.Topics {
-		p.followChildren(t.Topic)
-	}
-	if p.out.Has("join", "decommission", "forget") {
-		p.followMembers()
-	}
-}
-
-// followChildren sets up the checks of a topic's children.
-func (p *player) followChildren(parent string) {
-	f := p.cluster
-	follow := func(part part) {
-		if p.referee == nil {
-			f.addPart(part)
-			return
-		}
-		tellReferee := f.quorum.OnCommit
-		f.quorum.OnCommit = func(before, after *metastore.State) {
-			tellReferee(before, after)
-			part.Committed(before, after)
-		}
-	}
-	var local []string
-	for _, t := range p.out.Topics {
-		switch {
-		case t.Parent != parent:
-		case t.Remote:
-			follow(withRemoteChild(f))
-			far := f.far
-			far.parent, far.failures, far.proxied, far.latency = parent, 0, false, remoteLatency
-			far.arrived = func(id int) { p.shipped = append(p.shipped, scenario.Delivery{Name: p.out.Names[id]}) }
-		default:
-			local = append(local, t.Topic)
-		}
-	}
-	if local != nil && p.referee == nil {
-		c := check.NewChildren(f.check, parent, local)
-		p.children[parent] = c
-		follow(part{Observer: c.Observer(), pending: c.Pending})
-	}
-}
-
-func (p *player) script() {
 	p.start(p.nodes)
 	// Start at a random time, so that each seed meets the nodes' periodic work in a different
 	// phase.
 	p.e.Sleep(p.w.Duration(0, max(p.plan.Interval, time.Second)))
-	if p.referee == nil {
+	if p.followed() {
 		p.w.Go("watch", p.watchNodes)
 	}
+}
+
+func (p *player) playSteps() {
 	for _, st := range p.out.Steps {
 		p.advanceAims(st)
 		p.forgetReplaced()
@@ -199,19 +172,28 @@ func (p *player) script() {
 		res := &scenario.Result{At: p.w.Now().Sub(0)}
 		p.out.Results[st] = res
 		if st.Background {
-			p.clients.Go("client", func() { p.do(st, res) })
+			p.background.Go("client", func() { p.do(st, res) })
 		} else {
 			p.do(st, res)
 		}
 	}
-	p.clients.Wait()
+	p.background.Wait()
+}
+
+func (p *player) awaitLastFaults() {
 	p.endSweep()
 	p.awaitAims(p.aims)
 	p.disarm(func(*aim) bool { return true })
-	if p.over = p.out.Unchecked != ""; !p.over {
-		p.finish()
+	if p.out.Unchecked != "" {
+		p.quit()
 	}
-	p.w.Stop()
+}
+
+// quit ends the run without a drain, and does not return. The history so far is still judged.
+func (p *player) quit() {
+	p.recordDamage()
+	p.endEarly()
+	p.e.NewWaiter().ParkUntil(env.Forever)
 }
 
 // do plays one step.
@@ -242,7 +224,7 @@ func (p *player) do(st *scenario.Step, res *scenario.Result) {
 	case "sleep":
 		p.e.Sleep(st.Duration)
 	case "wait":
-		p.clients.Wait()
+		p.background.Wait()
 		p.awaitAims(p.aims)
 		p.awaitMembers(res)
 	default:
@@ -413,14 +395,18 @@ func (p *player) awaitIfHealthy(done func() bool) {
 	})
 }
 
-// finish ends all faults and drains every topic, so that the checkers can tell what was lost.
-func (p *player) finish() {
+// heal ends all faults and starts every node. Unlike [run.heal], it has no supervisors to rely
+// on, leaves deleted topics deleted, and allows for nodes that refuse their damaged files.
+func (p *player) heal() {
 	p.w.Notef(sim.StepLine, "scenario: over; healing and draining for the final checks")
 	p.endedAt = p.w.Now().Sub(0)
 	p.endFaults()
 	for _, st := range p.out.Steps {
 		if st.Word == "slow-disk" { // a call in progress may yet fail
 			p.e.Sleep(st.Duration)
+		}
+		if st.Word == "skew" { // a delay waits for a clock that was set back
+			p.hiding += st.Duration.Abs()
 		}
 	}
 	p.e.Sleep(max(p.troubledUntil.Sub(p.e.Now()), 10*time.Millisecond))
@@ -433,43 +419,33 @@ func (p *player) finish() {
 		}
 	}
 	p.start(p.nodesThat((*node).isDown))
-	if p.over = !p.replaceRefused(); p.over {
-		return
+	if !p.replaceRefused() {
+		p.quit()
 	}
 	callAll(p.atEnd)
-	if p.members.drain != nil {
-		p.w.Go("operator", p.members.drain)
-	}
 	if p.cluster != nil {
 		p.cluster.awaitReady()
 	}
 	p.throttler.removeLimitsExcept(p.nodes[0], p.hasDamagedOnlyCopy)
+	p.staying = false
+}
 
-	limit := p.drainLimit(len(p.sent)) + p.out.Horizon()
-	for _, st := range p.out.Steps {
-		if st.Word == "skew" { // a delay waits for a clock that was set back
-			limit += st.Duration.Abs()
-		}
-	}
-	for start := p.e.Now(); ; p.e.Sleep(20*time.Millisecond + p.e.Now().Sub(start)/4) {
-		for _, n := range p.nodesThat(p.hasSpoiledWAL) { // a dead letter may be the first write
+// tendDrain restarts the nodes whose WAL fails only now, when a dead letter is its first write.
+//
+// At the end it reads the dead letters of ordered topics that are still on their way. A message can
+// become a dead letter after a crash has undone its ack. Without seeing that dead letter, the
+// history would conclude that the key has skipped the message.
+func (p *player) tendDrain() {
+	for start := p.e.Now(); !p.drained; p.e.Sleep(20*time.Millisecond + p.e.Now().Sub(start)/4) {
+		for _, n := range p.nodesThat(p.hasSpoiledWAL) {
 			n.m.CrashProcess()
 			p.start([]*node{n})
 		}
-		for _, spec := range p.plan.Topics {
-			st := &scenario.Step{Topic: spec.Name}
-			st.Partition = engine.AnyPartition
-			for p.e.Now().Sub(start) < 2*limit && p.sweep(st, &scenario.Result{}, 0) {
+	}
+	for _, spec := range p.plan.Topics {
+		if spec.Ordered && spec.DeadLetterTopic != "" {
+			for c := p.consumer(p.runningNode(), spec.DeadLetterTopic); c.sweep(time.Second); {
 			}
-		}
-		switch why := cmp.Or(p.pending(), p.changingMember()); {
-		case why == "":
-			p.referee.collectLetters()
-			p.checkPurges()
-			p.drainedPlan()
-			return
-		case p.e.Now().Sub(start) > 2*limit:
-			p.fail("INV-02", "not everything was delivered and acked %v after the scenario: %s", 2*limit, why)
 		}
 	}
 }
@@ -490,22 +466,6 @@ func (p *player) checkPurges() {
 	if i >= 0 && !p.out.Has("purge", "delete") && !p.out.HasDamage() {
 		p.fail("INV-02", "topic %s has ended, although nobody has purged or deleted it", p.recorders[0].Calls[i].Topic)
 	}
-}
-
-// pending describes something that is still to be delivered and acked, or returns "".
-func (p *player) pending() string {
-	switch {
-	case p.referee != nil:
-		return p.referee.pending()
-	}
-	return p.run.pending()
-}
-
-func (p *player) finalChecks() error {
-	if p.referee != nil {
-		return nil
-	}
-	return p.run.finalChecks()
 }
 
 // scenarioPolicy starves no task, so that the times in a scenario mean what they say.

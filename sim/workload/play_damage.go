@@ -12,7 +12,7 @@ import (
 	"narad/sim/scenario"
 )
 
-// This file damages the files that a scenario names. play_promises.go decides what that may cost.
+// This file damages the files that a scenario names. play_losses.go decides what that may cost.
 
 // damage is a change to one file or directory.
 type damage struct {

@@ -167,9 +167,7 @@ func (p *player) advanceAims(next *scenario.Step) {
 func (p *player) endSweep() {
 	if p.out.Sweep != nil && p.out.Struck == "" {
 		p.disarm(func(a *aim) bool { return a.Step == p.out.Sweep })
-		p.over = true
-		p.w.Stop()
-		p.e.NewWaiter().ParkUntil(env.Forever)
+		p.quit()
 	}
 }
 

@@ -17,23 +17,12 @@ import (
 // This file plays the steps that change a cluster's members, and the faults of its network and its
 // metadata.
 
-// followMembers checks each removal of a member, and shuts the removed node down for good; see
-// members.
-func (p *player) followMembers() {
-	f := p.cluster
-	p.members = members(f)
-	next := f.quorum.OnCommit
-	f.quorum.OnCommit = func(before, after *metastore.State) {
-		next(before, after)
-		p.members.Committed(before, after)
-	}
-}
+func (p *player) changesMembers() bool { return p.out.Has("join", "decommission", "forget") }
 
 func (p *player) join(res *scenario.Result) {
 	f := p.cluster
 	p.addNode(fmt.Sprint("n", len(p.nodes)+1))
 	n := p.nodes[len(p.nodes)-1]
-	n.blackBox = p.referee != nil
 	f.registerNode(n)
 	p.hook(n)
 	f.check.Fault(check.Membership, n.name)()
@@ -74,9 +63,6 @@ func (p *player) changeMember(st *scenario.Step, res *scenario.Result) {
 
 // changingMember describes a join or a decommission that has yet to finish, or returns "".
 func (p *player) changingMember() string {
-	if p.members.pending == nil {
-		return ""
-	}
 	state := p.cluster.quorum.State()
 	stuck := 0
 	for _, n := range p.cluster.present() {
@@ -128,7 +114,7 @@ func (d damage) affects(key engine.Key, owner string) bool {
 
 // awaitMembers gives the joins and decommissions time to finish.
 func (p *player) awaitMembers(res *scenario.Result) {
-	if f := p.cluster; p.members.pending != nil {
+	if f := p.cluster; p.changesMembers() {
 		done := p.within(time.Minute, func() bool {
 			return p.changingMember() == "" && (f.replicas == nil || f.replicas.incomplete() == "")
 		})

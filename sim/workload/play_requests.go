@@ -14,7 +14,6 @@ import (
 	"narad/engine/private"
 	"narad/inflight"
 	"narad/internal/metastore"
-	"narad/sim/check"
 	"narad/sim/model"
 	"narad/sim/scenario"
 )
@@ -51,6 +50,7 @@ var statuses = []struct {
 	{scenario.Unavailable, []error{
 		engine.ErrUnavailable, engine.ErrClosed, engine.ErrNotPlaced, metastore.ErrNoLeader,
 		metastore.ErrClosed, metastore.ErrNoReceiver, metastore.ErrSourceDead, fanout.ErrNoAttachPoint,
+		private.ErrCancelled, // a stop has cut the response off
 	}},
 }
 
@@ -102,7 +102,13 @@ func (p *player) request(
 	st *scenario.Step, n *node, name string, timeout time.Duration, do func(*engine.Internals) error,
 ) error {
 	var err error
-	switch n.call(name, timeout, func(eng *engine.Internals) { err = p.vet(st, do(eng)) }) {
+	got := n.call(name, timeout, func(eng *engine.Internals) { err = p.vet(st, do(eng)) })
+	return got.stepResult(err)
+}
+
+// stepResult is like result, but tells a missing response from the node's own errors.
+func (a callOutcome) stepResult(err error) error {
+	switch a {
 	case responded:
 		return err
 	case unknown:
@@ -136,10 +142,7 @@ func (p *player) change(st *scenario.Step, n *node, op model.TopicOp) error {
 		return t, p.vet(st, err)
 	}
 	switch {
-	case p.referee != nil:
-		if op == model.TopicCreate {
-			p.referee.creating(st.Topic)
-		}
+	case n.blackBox:
 		n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { _, _ = do(n.member) })
 	case p.cluster != nil:
 		p.cluster.change(n, st.Topic, op, func(b *clusternode.Node) (metastore.Topic, error) { return do(b) })
@@ -156,6 +159,7 @@ func (p *player) change(st *scenario.Step, n *node, op model.TopicOp) error {
 func (p *player) create(st *scenario.Step, res *scenario.Result) {
 	n, f := p.via(st), p.cluster
 	if !st.Remote {
+		p.creating(st.Topic)
 		if note(res, n, p.change(st, n, model.TopicCreate)); res.Status != scenario.OK {
 			return
 		}
@@ -167,35 +171,6 @@ func (p *player) create(st *scenario.Step, res *scenario.Result) {
 	if st.Parent != "" {
 		note(res, n, p.attach(st, n))
 	}
-}
-
-func (p *player) attach(st *scenario.Step, n *node) error {
-	n.history.attaching(st.Topic)
-	attached := func() {}
-	switch {
-	case p.referee != nil && st.Remote:
-		attached = func() { p.referee.remote.Children[0].Attached = p.w.Now() }
-	case p.referee == nil && !st.Remote:
-		attached = p.children[st.Parent].Attaching(st.Topic)
-	}
-	err := p.request(st, n, "attach", changeTimeout, func(*engine.Internals) error {
-		if st.Remote {
-			if p.cluster.far.attach(n, 1); !p.cluster.far.attached() {
-				return engine.ErrUnavailable
-			}
-			return nil
-		}
-		parent, noParent := n.member.Topic(st.Parent)
-		child, noChild := n.member.Topic(st.Topic)
-		if err := cmp.Or(noParent, noChild); err != nil {
-			return err
-		}
-		return n.member.Fanout.Attach(parent, child, st.Delay.Milliseconds())
-	})
-	if err == nil {
-		attached()
-	}
-	return err
 }
 
 // administer makes an operator's request about an existing topic.
@@ -234,7 +209,7 @@ func (p *player) administer(st *scenario.Step, res *scenario.Result) {
 		err = p.request(st, n, "redrive", time.Minute, func(eng *engine.Internals) error {
 			request := engine.RedriveRequest{Topic: st.Topic, Max: 1000}
 			n.redriving(st.Topic)
-			if p.referee != nil {
+			if n.blackBox {
 				return errOf(n.member.Redrive(request))
 			}
 			return errOf(eng.RedriveThrough(&redriver{consumer: p.consumer(n, st.Topic), eng: eng}, request))
@@ -257,9 +232,6 @@ func (p *player) number(st *scenario.Step, n *node, name string) int {
 	if st.WithID {
 		m.ID = name
 	}
-	a := n.address(m)
-	a.MaxPartitions = p.out.Partitions(st.Topic)
-	p.messages.Addressed(id, a)
 	n.check.Sends(id, m)
 	p.numbers[name], p.sent, p.out.Names = id, append(p.sent, m), append(p.out.Names, name)
 	return id
@@ -271,38 +243,22 @@ func (p *player) produce(st *scenario.Step, res *scenario.Result) {
 		ids, batch := make([]int, len(names)), make([]engine.Message, len(names))
 		for i, name := range names {
 			ids[i] = p.number(st, n, name)
-			batch[i] = p.sent[ids[i]]
-			p.messages.Attempted(ids[i])
+			batch[i], p.sentBy[ids[i]] = p.sent[ids[i]], st
 		}
-		p.watch.produces(p.run, ids)
-		submit := func(eng *engine.Internals) error {
-			err := n.accept(eng, ids, batch)
-			if err == nil {
-				n.check.AcceptedAs(st.Topic, ids)
-			}
-			return err
-		}
-		if p.referee != nil {
-			submit = p.referee.producer(n, ids)
-		}
-		err := p.request(st, n, "produce", st.Timeout, submit)
-		note(res, n, err)
+		got, err := n.attempt(batch, st.Timeout)
+		note(res, n, got.stepResult(err))
 		res.LastCall().Produced = ids
-		for _, id := range ids {
-			switch statusOf(err) {
-			case scenario.OK:
-				p.messages.Accepted(id)
-			case scenario.Down, scenario.Refused:
-				p.messages.Unsent(id)
-			case scenario.Failed:
-				healthy := p.plan.FaultGap == 0 && !p.hasDamagedOnlyCopy(st.Topic)
-				// With replicas, a produce can also fail because its leader was lost.
-				if healthy && p.out.Topic(st.Topic).Spec.Replicas == 1 {
-					p.fail("AVL-02", "%s: produce failed on a healthy disk: %v", n.name, err)
-				}
-			}
-		}
 	}
+}
+
+// producing is the player's hook for each produce that reaches a node.
+func (p *player) producing(at *node, ids []int, batch []engine.Message) (responded func(error)) {
+	for i, m := range batch {
+		a := at.address(m)
+		a.MaxPartitions = p.out.Partitions(m.Topic) // a scenario may add any number
+		p.messages.Addressed(ids[i], a)
+	}
+	return func(err error) { _ = p.vet(p.sentBy[ids[0]], err) }
 }
 
 // lease is one delivery of a message.
@@ -325,41 +281,20 @@ func (p *player) receive(st *scenario.Step, res *scenario.Result, count int, wai
 	if count > 1 {
 		q.count = min(count, engine.MaxConsumeBatch)
 	}
-	var got []*lease
 	err := p.request(st, n, "consume", q.req.Wait+time.Minute, func(eng *engine.Internals) error {
-		if p.referee == nil {
-			q.ask(eng)
-			return q.err
-		}
-		q.req.Tentative = true // as the server's are
-		q.put(n.front(eng))
-		if q.err == nil && n.isTooLateToConfirm() {
-			n.history.unsent(q.deliveries)
-			return engine.ErrClosed
-		}
-		if q.err == nil {
-			got = p.referee.received(q)
-			n.member.Confirm(q.deliveries)
-		}
+		q.ask(eng)
 		return q.err
 	})
-	note(res, n, err)
-	switch {
-	case err == errDown || err == errNoResponse || errors.Is(err, engine.ErrTopicNotFound):
+	if note(res, n, err); err == errDown || err == errNoResponse {
 		return nil
-	case p.referee != nil:
-	case p.out.Topic(st.Topic).Parent == "":
-		for _, h := range c.accept(q) {
-			got = append(got, &lease{held: h})
-		}
-	default: // check.Children has compared the records with the parent's
-		n.check.Received(q.deliveries, st.Visibility)
-		for _, d := range q.deliveries {
-			id, _ := check.MessageID(d.Payload)
-			got = append(got, &lease{held: held{message: id, handle: d.Handle, delivery: d}})
-		}
 	}
-	for _, l := range got {
+	var got []*lease
+	for _, h := range c.accept(q) {
+		if h.message >= len(p.sent) {
+			continue // the history reports it
+		}
+		l := &lease{held: h}
+		got = append(got, l)
 		name := p.out.Names[l.message]
 		p.leases[name] = append(p.leases[name], l)
 		res.Delivered = append(res.Delivered, scenario.Delivery{Name: name, Count: l.delivery.DeliveryCount})
@@ -397,7 +332,7 @@ func (p *player) drainTopic(st *scenario.Step, res *scenario.Result) {
 	remote := p.out.Topic(st.Topic).Remote
 	// The drain ends after a long silence. It can end sooner if the nodes' checkers know that
 	// nothing is left, which they do unless a produce may still be on its way.
-	foreseeable := st.Wait == 0 && p.referee == nil && !st.Background && !p.out.Has(stallingWords...)
+	foreseeable := st.Wait == 0 && p.followed() && !st.Background && !p.out.Has(stallingWords...)
 	for last := p.e.Now(); p.e.Now().Sub(last) < silence && res.Status != scenario.Down; {
 		quiet := p.e.Now().Sub(last)
 		res.Status = scenario.OK
@@ -446,12 +381,9 @@ func (p *player) settle(st *scenario.Step, n *node, l *lease, a private.Action) 
 	if n.engine == nil {
 		return errDown
 	}
-	if p.referee != nil {
-		return p.referee.settle(st, n, l, a)
-	}
 	h, err := l.held, errNoResponse
 	c := p.consumer(n, h.delivery.Topic)
-	if a.Op != private.OpAck {
+	if a.Op != private.OpAck && !n.blackBox {
 		// The checkers remember one intended action for each lease, so these calls must not
 		// overlap.
 		p.within(time.Hour, func() bool { return !l.busy })

@@ -151,6 +151,7 @@ type run struct {
 	w         *sim.World
 	e         *env.Env // the environment outside the simulated machines
 	plan      plan
+	scenario  *scenario.Run // nil unless the run plays one
 	messages  *check.Messages
 	recorders []*recorder // one for a cluster, and otherwise one for each node
 	promises  history.Tally
@@ -160,6 +161,8 @@ type run struct {
 	parts     []*part
 	listening []*part                        // those with an event hook
 	added     []engine.TopicSpec             // topics that parts have added to those of the plan
+	copying   []string                       // the child topics whose deliveries check.Children judges
+	hiding    time.Duration                  // how long a scenario's leases, delays and clock steps can hide a message
 	checkers  []*check.Node                  // of all volumes that ever existed
 	verdict   struct{ Checked, Unknown int } // the histories that porcupine decided, and did not
 	spending  spending
@@ -224,12 +227,7 @@ func Run(o Options) Result {
 	r.watch.begin(r)
 	r.w.Logf("seed %d: %s", o.Seed, drawn)
 
-	var res Result
-	if o.play != nil {
-		res = r.result(o, r.play(o.play))
-	} else {
-		res = r.result(o, r.waiveLies(r.drive()))
-	}
+	res := r.result(o, r.tellScenario(r.waiveLies(r.drive())))
 	res.Plan = drawn
 	res.Used = r.used(o.policy())
 	res.PlanChoices = r.planned
@@ -297,7 +295,7 @@ func newRun(o Options) *run {
 	r.counted = append(r.counted, r.disks.Checks)
 
 	if o.play != nil {
-		r.plan = scenarioPlan(o.play.Scenario)
+		r.scenario, r.plan = o.play, scenarioPlan(o.play.Scenario)
 	} else if o.Profile == LongProfile {
 		r.plan = benchmarkPlan(10 * time.Minute)
 	} else {

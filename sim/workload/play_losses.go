@@ -25,7 +25,8 @@ import (
 	"narad/sim/history"
 )
 
-// This file decides which guarantees still hold after a scenario has damaged files.
+// This file tells the history what a scenario's damage to files has destroyed, and so which
+// guarantees still hold. It judges nothing.
 //
 //   - Damage to one of three copies excuses nothing (REP-02).
 //   - Damage to a topic's only copy excuses the loss of the messages whose bytes it has hit. If the
@@ -147,6 +148,15 @@ func (p *player) noteDamage(t damage) {
 			p.noteReplicaDamage(t, allGroups)
 		}
 	}
+}
+
+func (p *player) oneCopyTopics() (names []string) {
+	for _, t := range p.out.Topics {
+		if t.Spec.Replicas == 1 && !t.Remote {
+			names = append(names, t.Topic)
+		}
+	}
+	return names
 }
 
 // groupOf returns the group that a file in a replicated topic's directory belongs to.
@@ -418,8 +428,8 @@ func (p *player) isReplaced(t replicaDamage) bool {
 func (p *player) beyondReplication(why string) {
 	p.out.Unchecked = cmp.Or(p.out.Unchecked, why)
 	p.recorders[0].add(history.Disaster, "", history.Never, nil)
-	if p.referee != nil {
-		p.referee.remote.Single = topicNames(p.plan.Topics)
+	if p.remote != nil {
+		p.remote.Single = topicNames(p.plan.Topics)
 	}
 }
 
