@@ -92,7 +92,7 @@ func TestPages(t *testing.T) {
 // slowPages take ten seconds or more each, so they run with "make long", as in CI.
 var slowPages = []string{
 	"README.md", "cadence.md", "children.md", "crash.md", "extend.md", "lose-a-node.md",
-	"planted-bug.md", "scenarios.md", "simulator.md", "test-your-cluster.md",
+	"planted-bug.md", "scenarios.md", "simulate-your-store.md", "simulator.md", "test-your-cluster.md",
 }
 
 func read(t *testing.T, name string) string {
@@ -177,11 +177,11 @@ case " $* " in *" --sqs "*) set -- "$@" --sqs-addr 127.0.0.1:%d ;; esac
 HOME=$TMPDIR NARAD_CONFIG_DIR=$TMPDIR exec "$GOBIN/narad" "$@"
 `
 
-// setUp makes go work on the checkout, although the shell's directory is elsewhere. The shell writes
-// the wrapper itself, because a file that this process has open during a fork cannot be executed.
-// If the test is interrupted, the shell's input ends and it kills its process group.
+// setUp makes go work on the checkout, unless a page has entered a module of its own. The shell
+// writes the wrapper itself, because a file that this process has open during a fork cannot be
+// executed. If the test is interrupted, the shell's input ends and it kills its process group.
 const setUp = `set -o pipefail
-go() { command go -C "$CHECKOUT" "$@"; }
+go() { if [ -f go.mod ]; then command go "$@"; else command go -C "$CHECKOUT" "$@"; fi; }
 echo "$WRAPPER" >narad; chmod +x narad
 trap 'kill -9 0' EXIT`
 

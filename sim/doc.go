@@ -1,7 +1,8 @@
 // Package sim is the kernel of the deterministic simulator. It provides a seeded scheduler, virtual
 // clocks, machines whose disks lose unsynced data in a crash, and a network whose links break. It
 // implements [env.Env] and is independent of the code under test: package workload runs engines on
-// it, and package check verifies the results.
+// it, and package check verifies the results. To test a store of your own, begin with package
+// storetest.
 //
 // # Choices
 //

@@ -9,7 +9,7 @@ import (
 	"narad/sim"
 )
 
-// save is the code under test. It has a point on either side of its sync.
+// save is the code under test. It has a point before its sync.
 func save(e *env.Env) {
 	dir, err := e.FS().OpenRoot("/", false)
 	check(err)
@@ -20,7 +20,6 @@ func save(e *env.Env) {
 	check(err)
 	e.Point("written")
 	check(f.Sync())
-	e.Point("synced")
 }
 
 func check(err error) {
@@ -29,25 +28,17 @@ func check(err error) {
 	}
 }
 
-// This example cuts the power at two points of a small program, with many seeds. To ask such a
-// question about Narad itself, write a scenario file for "narad-sim run".
+// This example aims a crash at one point of a small program. Package storetest crashes a program
+// everywhere, with many seeds.
 func Example() {
-	points := []string{"written", "synced"}
-	for _, point := range points {
-		lost := false
-		for seed := range uint64(50) {
-			w := sim.New(sim.Options{Seed: seed, Points: points})
-			m := w.Machine("m", sim.MachineConfig{})
-			m.ArmCrashAt(sim.PowerFailure, point, 1)
-			m.Boot(save)
-			check(w.Run(time.Minute))
+	w := sim.New(sim.Options{Seed: 1, Points: []string{"written"}})
+	m := w.Machine("m", sim.MachineConfig{})
+	m.ArmCrashAt(sim.ProcessCrash, "written", 1)
+	m.Boot(save)
+	check(w.Run(time.Minute))
 
-			data, _ := m.Disk().DurableFile("greeting")
-			lost = lost || string(data) != "hello"
-		}
-		fmt.Printf("a power loss at %q can lose the write: %t\n", point, lost)
-	}
+	data, exists := m.Disk().DurableFile("greeting")
+	fmt.Printf("the name is durable: %t; the durable contents: %q\n", exists, data)
 	// Output:
-	// a power loss at "written" can lose the write: true
-	// a power loss at "synced" can lose the write: false
+	// the name is durable: true; the durable contents: ""
 }

@@ -1,0 +1,95 @@
+// Package store is a small append-only log with two planted bugs, which its test finds. See
+// docs/guides/simulate-your-store.md.
+package store
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io/fs"
+
+	"narad/env/vfs"
+)
+
+// The planted bugs. Set one to false to fix it.
+const (
+	skipDirectorySync = true
+	skipRecoverySync  = true
+)
+
+const (
+	fileName   = "log"
+	maxBytes   = 1 << 30
+	headerSize = 8 // a checksum of all that follows it, and the record's length
+)
+
+// Log is a file of records. It is not safe for concurrent use.
+type Log struct {
+	file vfs.File
+	end  int64
+}
+
+// Open opens or creates the log in dir, and returns its records, all of which are durable.
+func Open(dir vfs.Dir) (*Log, []string, error) {
+	file, err := dir.Open(fileName)
+	if errors.Is(err, fs.ErrNotExist) {
+		file, err = dir.Create(fileName)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	l := &Log{file: file}
+	records, err := l.recover(dir)
+	if err != nil {
+		file.Close()
+		return nil, nil, err
+	}
+	return l, records, nil
+}
+
+// recover reads the records, and cuts off a torn one at the end.
+func (l *Log) recover(dir vfs.Dir) (records []string, err error) {
+	if !skipDirectorySync {
+		// A process that has crashed may have created the file, so this is needed every time.
+		if err := dir.Sync(); err != nil {
+			return nil, err
+		}
+	}
+	data, err := vfs.ReadFile(dir, fileName, maxBytes)
+	if err != nil {
+		return nil, err
+	}
+	for len(data) >= headerSize {
+		size := headerSize + int64(binary.BigEndian.Uint32(data[4:]))
+		if size > int64(len(data)) || crc32.ChecksumIEEE(data[4:size]) != binary.BigEndian.Uint32(data) {
+			break
+		}
+		records = append(records, string(data[headerSize:size]))
+		data, l.end = data[size:], l.end+size
+	}
+	if len(data) > 0 {
+		if err := l.file.Truncate(l.end); err != nil {
+			return nil, err
+		}
+	}
+	if skipRecoverySync {
+		return records, nil
+	}
+	return records, l.file.Sync() // the last record may have come from the page cache
+}
+
+// Append adds a record, which is durable once it returns nil. After an error, close the log.
+func (l *Log) Append(record string) error {
+	b := make([]byte, headerSize, headerSize+len(record))
+	binary.BigEndian.PutUint32(b[4:], uint32(len(record)))
+	b = append(b, record...)
+	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[4:]))
+	if _, err := l.file.WriteAt(b, l.end); err != nil {
+		return err
+	}
+	l.end += int64(len(b))
+	return l.file.Sync()
+}
+
+// Close closes the log.
+func (l *Log) Close() error { return l.file.Close() }
