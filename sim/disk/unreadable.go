@@ -51,6 +51,13 @@ func (d *Disk) Unreadable(f Ino, from, to int64) (at int64, found bool) {
 	return 0, false
 }
 
+// IsWorn reports whether some file has an unreadable page.
+func (d *Disk) IsWorn() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.ContainsFunc(d.table, func(s slot) bool { return len(s.node.unreadable) > 0 })
+}
+
 // mend makes the pages that overlap the bytes [from, to) readable.
 func (n *inode) mend(from, to int64) {
 	n.unreadable = slices.DeleteFunc(n.unreadable, func(page int64) bool {

@@ -226,19 +226,22 @@ func (w *waitChecker) stalls() (all []stall) {
 // checkStall reports whether s is legal. Only what has held from since on counts.
 func (w *waitChecker) checkStall(s stall, since time.Duration) bool {
 	v := &w.topic.during(s.at, s.at)[0]
-	// A rate may have to wait for one interval after the last lease, and after the first demand.
-	interval := max(intervalOf(v.Rate), intervalOf(v.KeyRate))
-	since -= interval
 	disturbed := max(w.own.all.endBy(s.at-1), w.unseen.endBy(s.at))
-	isAllowed := !v.Paused && s.quietFrom <= since && s.wait.Start+ServedWithin+w.Slack+interval < s.at &&
-		(v.Concurrency == 0 || len(w.live) < v.Concurrency)
+	isAllowed := !v.Paused && (v.Concurrency == 0 || len(w.live) < v.Concurrency)
 
 	var late *offer
 	for i := 0; isAllowed && late == nil && i < min(len(w.open), maxCandidates); i++ {
 		o := &w.open[i]
 		d := o.next.delivery
-		if (!s.wait.Pinned || s.wait.Partition == d.Partition) && w.limitsAllow(v, d) && w.isDue(o, since) {
-			late = o
+		// A rate may have to wait for one interval after the last lease, and after the first demand.
+		interval := intervalOf(v.Rate)
+		if d.Key != "" {
+			interval = max(interval, intervalOf(v.KeyRate))
+		}
+		isPaced := s.quietFrom > since-interval || s.wait.Start+ServedWithin+w.Slack+interval >= s.at
+		isAsked := !s.wait.Pinned || s.wait.Partition == d.Partition
+		if !isPaced && isAsked && w.limitsAllow(v, d) && w.isDue(o, since-interval) {
+			late, since = o, since-interval
 		}
 	}
 	w.countProgress(disturbed < since, late != nil)
@@ -273,7 +276,7 @@ func (w *waitChecker) limitsAllow(v *Topic, d *Call) bool {
 		if other.Partition != d.Partition {
 			continue
 		}
-		if inPartition++; other.Key == d.Key {
+		if inPartition++; other.Key == d.Key && d.Key != "" {
 			ofKey++
 		}
 		ahead := max(w.highest[d.Partition], d.Offset) - other.Offset

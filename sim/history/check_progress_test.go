@@ -70,6 +70,18 @@ func TestLimitsAreFullyUsable(t *testing.T) {
 		situation{"LIM-05", two + "7 ack a; 8 consume until=20; 90 deliver b"})
 }
 
+// LIM-05
+func TestLimitsOfKeysSpareMessagesWithoutOne(t *testing.T) {
+	const waited = "6 deliver a; 8 consume until=12; 90 deliver b"
+	for _, limits := range []Limits{{KeyRate: 0.1}, {KeyConcurrency: 1}} {
+		topic := topicOf(DurableLeases, 1)
+		topic.Limits = limits
+		complete(t, 1, topic,
+			situation{"", "5 produce a key=k; 5 produce b key=k; " + waited},
+			situation{"LIM-05", "5 produce a; 5 produce b; " + waited})
+	}
+}
+
 // AVL-02, LIM-10
 func TestTopicWithRoomAccepts(t *testing.T) {
 	const refused = "5 produce a refused; 8 produce b refused"

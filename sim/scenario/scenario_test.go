@@ -197,6 +197,13 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 	}
 }
 
+// A write to a bad sector fails until the page is given up, and so does a stop that needs it. INV-10
+func TestStopOverBadSector(t *testing.T) {
+	const text = "nodes 3; topic jobs --replicas 3; sleep 2s; bad-sector n2 groups/checkpoint; " +
+		"produce jobs a; sleep 3s; stop all"
+	require.Empty(t, findings(t, text, 3))
+}
+
 func TestCutNeedsTwoNodes(t *testing.T) {
 	require.Contains(t, findings(t, "nodes 3; topic t; cut owner owner", 1), "both ends are n")
 }

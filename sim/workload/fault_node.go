@@ -229,8 +229,10 @@ func (n *node) stopGracefully() (stopped bool) {
 			if n.run.plan.Misuses {
 				n.useClosed(eng)
 			}
-		} else if n.check.WaiveDiskError(check.FailedStop, err) {
-			// Close reports state that it could not make durable.
+		} else if n.check.WaiveDiskError(check.FailedStop, err) ||
+			n.check.Waive(check.FailedStop, check.DiskFault.If(sim.IsDiskError(err) && n.m.Disk().IsWorn())) {
+			// Close reports state that it could not make durable. Writes to a bad sector fail until
+			// the engine has given its page up.
 			n.check.Goal("a stop was not graceful on a failing disk")
 			n.m.CrashProcess()
 		}
