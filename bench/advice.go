@@ -48,6 +48,8 @@ func (s spread) String() string {
 	return from + "–" + to
 }
 
+func (s spread) percent() string { return fmt.Sprintf("%.0f–%.0f%%", 100*s.min, 100*s.max) }
+
 // summary is the trials of one interval.
 type summary struct {
 	interval                       time.Duration
@@ -86,9 +88,9 @@ func (q Question) wanted(s summary, all []summary) (low, high float64) {
 	return low, high
 }
 
-// advise names the shortest interval that qualifies, if the measurements leave no doubt about which
-// that is. all is ordered by interval.
-func (q Question) advise(all []summary) []string {
+// advise explains which interval is the shortest that is known to qualify. It concludes with its
+// config line, or with the reason why there is none. all is ordered by interval.
+func (q Question) advise(all []summary) (answer []string, conclusion string) {
 	const retry = "Measure again on an idle machine, or with a longer --duration."
 	var doubtful []string
 	fastEnough := false
@@ -96,32 +98,33 @@ func (q Question) advise(all []summary) []string {
 		low, high := q.wanted(s, all)
 		fastEnough = fastEnough || s.acked.high() >= low
 		switch {
+		case s.stateSyncs.max == 0 && s.acked.max > 0:
+			return nil, noConfig + fmt.Sprintf("at %v, this build has synced nothing for its acks.", s.interval)
 		case s.acked.high() < low || s.busy.low() > maxBusy: // ruled out
 		case s.acked.low() < high || s.busy.high() > maxBusy:
 			doubtful = append(doubtful, s.interval.String())
-		case doubtful == nil:
-			return q.recommendation(s, all)
 		default:
-			return []string{
-				fmt.Sprintf("A tie between %s.", english.WordSeries(append(doubtful, s.interval.String()), "and")),
-				fmt.Sprintf("%v keeps up with room to spare. The rounds vary too much to say whether less would.",
-					s.interval),
-				retry,
+			answer = q.recommendation(s, all)
+			if doubtful != nil {
+				answer = append(answer, "", unsure(doubtful), retry)
 			}
+			return answer, fmt.Sprintf(`config: {"storage": {"%s": %d}}`, keyPrefix+commitKey, s.interval.Milliseconds())
 		}
 	}
 	switch {
-	case len(doubtful) > 1:
-		return []string{
-			fmt.Sprintf("A tie between %s.", english.WordSeries(doubtful, "and")),
-			"The rounds vary too much to say which of them keep up with room to spare.", retry,
-		}
-	case len(doubtful) == 1:
-		return []string{"No advice: only " + doubtful[0] + " may qualify, and its rounds vary too much.", retry}
+	case doubtful != nil:
+		return []string{unsure(doubtful)}, noConfig + "the rounds vary. " + retry
 	case fastEnough:
-		return []string{"No advice: syncs keep the disk busy at each interval that keeps up. Try longer --intervals."}
+		return nil, noConfig + "syncs keep the disk busy at each interval that keeps up. Try longer --intervals."
 	}
-	return []string{"No advice: no interval reached that rate. Try larger batches, a faster disk or more nodes."}
+	return nil, noConfig + "no interval reached that rate. Try larger batches, a faster disk or more nodes."
+}
+
+// noConfig begins the conclusion that has no config line.
+const noConfig = "no config: "
+
+func unsure(intervals []string) string {
+	return "The rounds vary too much to say whether " + english.OxfordWordSeries(intervals, "or") + " qualifies."
 }
 
 func (q Question) recommendation(s summary, all []summary) []string {
@@ -134,15 +137,14 @@ func (q Question) recommendation(s summary, all []summary) []string {
 	}
 	return []string{
 		fmt.Sprintf("Use a commit interval of %v for %v.", s.interval, q),
-		"It is the shortest one measured that keeps up and leaves the disk room to spare.",
+		"It is the shortest one that is shown to keep up and to leave the disk room to spare.",
 		"",
 		fmt.Sprintf("  ack on disk   %v ms (p99)", s.toDiskMs),
 		"  produce       " + produce,
 		fmt.Sprintf("  fsyncs        %v/s for acks, %v/s in all", s.stateSyncs, s.syncs),
 		fmt.Sprintf("  throughput    %v messages/s, produced, consumed and acked", s.acked),
 		fmt.Sprintf("  acks at risk  %s in a power loss, %s in a process crash", most(s.powerLoss), most(s.crash)),
-		fmt.Sprintf(`  config        {"storage": {"%s": %d}}`, keyPrefix+commitKey, s.interval.Milliseconds()),
-		fmt.Sprintf("  or the flag   narad serve --consumer-offset-commit-interval %v", s.interval),
+		fmt.Sprintf("  flag          narad serve --consumer-offset-commit-interval %v", s.interval),
 	}
 }
 
@@ -155,26 +157,31 @@ func (o Options) answer(q Question, trials [][]Trial) report.Section {
 	}
 	s := report.Section{
 		Title: "Commit intervals for " + q.String(), Data: slices.Concat(trials...),
-		Table: intervalTable(all), Plots: intervalPlots(all),
+		Table: intervalTable(all), Plots: q.intervalPlots(all),
 	}
 	switch {
 	case o.Quick:
-		s.Answer = []string{"No advice: --quick only shows that the benchmark runs."}
+		s.Conclusion = noConfig + "--quick only shows that the benchmark runs."
 	case q.Rounds < MinRounds:
-		s.Answer = []string{fmt.Sprintf("No advice: it takes %d rounds to tell a difference from noise.", MinRounds)}
+		s.Conclusion = noConfig + fmt.Sprintf("it takes %d --rounds to tell a difference from noise.", MinRounds)
 	default:
-		s.Answer = q.advise(all)
+		s.Answer, s.Conclusion = q.advise(all)
 	}
+	if s.Answer != nil {
+		s.Answer = append(s.Answer, "")
+	}
+	s.Answer = append(s.Answer, busyChart(all)...)
 	s.Notes = []string{
 		fmt.Sprintf("A range is the lowest and highest of %s. Figures whose ranges overlap do not differ.",
 			english.Plural(q.Rounds, "round", "")),
 		"ack on disk: the p99 of the time from an ack until it is synced.",
-		fmt.Sprintf("busy: the share of the time spent in fsyncs for acks. "+
+		fmt.Sprintf("busy: the share of the time spent in fsyncs for acks, which are all but those of the "+
+			"WAL and the partitions' logs. "+
 			"Up to %.0f%% leaves room to spare.", 100*maxBusy),
 		"at risk: the most acks that a power loss at the worst moment would have undone. Their messages " +
 			"are delivered again; no message is lost.",
 		fmt.Sprintf("The interval is storage.%s. The engine ran in this process, without HTTP, "+
-			"with messages of %d bytes in batches of %d.", keyPrefix+commitKey, q.Size, q.Batch),
+			"with plain topics, and messages of %d bytes in batches of %d.", keyPrefix+commitKey, q.Size, q.Batch),
 	}
 	return s
 }
@@ -184,26 +191,9 @@ func intervalTable(all []summary) report.Table {
 		"interval", "ack on disk, ms", "produce p99, ms", "messages/s", "ack fsyncs/s", "busy", "at risk",
 	}}
 	for _, s := range all {
-		busy := fmt.Sprintf("%.0f–%.0f%%", 100*s.busy.min, 100*s.busy.max)
-		t.Add(s.interval.String(), s.toDiskMs, s.produceMs, s.acked, s.stateSyncs, busy, most(s.powerLoss))
+		t.Add(s.interval.String(), s.toDiskMs, s.produceMs, s.acked, s.stateSyncs, s.busy.percent(), most(s.powerLoss))
 	}
 	return t
-}
-
-func intervalPlots(all []summary) []report.Plot {
-	times := report.Plot{Title: "99th percentiles, median round", X: commitKey, Y: "ms", LogX: true, LogY: true}
-	risk := report.Plot{Title: "Acks at risk", X: commitKey, Y: "acks", LogX: true, LogY: true}
-	syncs := report.Plot{Title: "fsyncs, median round", X: commitKey, Y: "per second", LogX: true, LogY: true}
-	for _, s := range all {
-		x := report.Milliseconds(s.interval)
-		times.Add("ack on disk", x, s.toDiskMs.median)
-		times.Add("produce", x, s.produceMs.median)
-		risk.Add("power loss", x, s.powerLoss.max)
-		risk.Add("process crash", x, s.crash.max)
-		syncs.Add("all", x, s.syncs.median)
-		syncs.Add("for acks", x, s.stateSyncs.median)
-	}
-	return []report.Plot{times, risk, syncs}
 }
 
 func most(count spread) string { return humanize.Comma(int64(count.max)) }

@@ -20,12 +20,21 @@ import (
 	"narad/env/vfs"
 )
 
-// The two config keys that set the cadence, without their common prefix so that they fit a table.
+// The config key of the commit interval, in two parts so that it fits a line.
 const (
 	keyPrefix = "consumer_offset_"
 	commitKey = "commit_interval_ms"
-	tickKey   = "tick_interval_ms"
 )
+
+// Options configure [Choose].
+type Options struct {
+	// Dir is a directory on the disk to measure. Everything that is created in it is removed.
+	Dir string
+	// Quick marks a smoke test, whose results are meaningless.
+	Quick bool
+	// Progress reports the current step.
+	Progress func(format string, args ...any)
+}
 
 // Question describes a user's load on one node, and the commit intervals to compare under it.
 type Question struct {
@@ -133,15 +142,15 @@ type Trial struct {
 	Acked      float64       `json:"acked_per_second"` // messages produced, consumed and acked
 	Syncs      float64       `json:"fsyncs_per_second"`
 	StateSyncs float64       `json:"consumer_state_fsyncs_per_second"` // part of Syncs
-	// Busy is the share of the time spent syncing consumer state, which is done one file at a time.
+	// Busy is the time that StateSyncs take, as a share of all time. Overlapping ones add up.
 	Busy float64 `json:"consumer_state_sync_share"`
 	// The most acks that were not yet synced, and not yet written, at any one moment.
 	PowerLoss int `json:"acks_at_risk_power_loss"`
 	Crash     int `json:"acks_at_risk_process_crash"`
 }
 
-// Choose runs an engine under the user's load with each interval, and recommends one if the rounds
-// agree. q must be valid.
+// Choose runs an engine under the user's load with each interval, and recommends one or says why
+// it cannot. q must be valid.
 func Choose(o Options, q Question) ([]report.Section, error) {
 	intervals := q.intervals()
 	trials := make([][]Trial, len(intervals))
@@ -188,7 +197,7 @@ func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 		err = errors.Join(err, e.Close())
 	}()
 	for i, s := range q.specs() {
-		wait, stop, err := load.Background(s, e, fmt.Sprint(trafficTopic, i), load.Hooks{Produced: acks.produced})
+		wait, stop, err := load.Background(s, e, fmt.Sprint("acks", i), load.Hooks{Produced: acks.produced})
 		if err != nil {
 			return t, err
 		}
@@ -209,15 +218,15 @@ func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 	seconds := time.Since(begin).Seconds()
 	toDisk, produce := acks.takeLatencies()
 
-	ahead, offset := done[tap.Ahead], done[tap.Offset] // the two files of consumer state
+	state := done.BesideMessages()
 	return Trial{
 		Interval:   interval,
 		ToDisk:     toDisk,
 		Produce:    produce,
 		Acked:      float64(seen.acks) / seconds,
 		Syncs:      float64(done.Total().Syncs) / seconds,
-		StateSyncs: float64(ahead.Syncs+offset.Syncs) / seconds,
-		Busy:       (ahead.SyncTime + offset.SyncTime).Seconds() / seconds,
+		StateSyncs: float64(state.Syncs) / seconds,
+		Busy:       state.SyncTime.Seconds() / seconds,
 		PowerLoss:  seen.unsynced,
 		Crash:      seen.unwritten,
 	}, nil
@@ -244,7 +253,11 @@ type stages struct {
 
 type ackCounts struct{ acks, unwritten, unsynced int }
 
-func newExposure() *exposure { return &exposure{clock: now, parts: map[engine.Key]stages{}} }
+func newExposure() *exposure {
+	start := time.Now()
+	clock := func() int64 { return int64(time.Since(start)) }
+	return &exposure{clock: clock, parts: map[engine.Key]stages{}}
+}
 
 // see moves acks from one stage to the next.
 func (x *exposure) see(v engine.Event) {

@@ -3,12 +3,14 @@ package bench
 import (
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"narad/bench/report"
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
@@ -81,16 +83,17 @@ func adviceFor(o Options, q Question, acked, busy [2]rounds) string {
 	trials := make([][]Trial, 2)
 	for i, d := range []time.Duration{100 * time.Millisecond, time.Second} {
 		for round := range q.Rounds {
-			trials[i] = append(trials[i], Trial{Interval: d, Acked: acked[i][round], Busy: busy[i][round]})
+			trials[i] = append(trials[i], Trial{Interval: d, Acked: acked[i][round], Busy: busy[i][round], StateSyncs: 8})
 		}
 	}
-	return strings.Join(o.answer(q, trials).Answer, "\n")
+	s := o.answer(q, trials)
+	return strings.Join(append(s.Answer, s.Conclusion), "\n")
 }
 
 func TestAdvice(t *testing.T) {
 	full, behind, noisy := rounds{995, 1000, 1005}, rounds{500, 510, 520}, rounds{800, 990, 1000}
 	idle, busy := rounds{.01, .02, .03}, rounds{.8, .9, 1}
-	const tie = "A tie between 100ms and 1s"
+	const tie = "whether 100ms qualifies.\nMeasure again"
 	for name, c := range map[string]struct {
 		rate        float64
 		acked, busy [2]rounds
@@ -104,20 +107,53 @@ func TestAdvice(t *testing.T) {
 		"rounds disagree":   {1000, [2]rounds{full, full}, [2]rounds{{.1, .15, .3}, idle}, tie},
 		"barely below":      {1000, [2]rounds{full, full}, [2]rounds{{.12, .17, .19}, idle}, tie},
 		"barely above":      {1000, [2]rounds{full, full}, [2]rounds{{.21, .23, .3}, idle}, tie},
-		"the last is noisy": {1000, [2]rounds{behind, noisy}, [2]rounds{idle, idle}, "only 1s may"},
+		"the last is noisy": {1000, [2]rounds{behind, noisy}, [2]rounds{idle, idle}, "whether 1s qualifies"},
 		"unlimited":         {0, [2]rounds{behind, full}, [2]rounds{idle, idle}, `_ms": 1000}}`},
-		"unlimited, noisy":  {0, [2]rounds{full, noisy}, [2]rounds{idle, idle}, tie},
+		"unlimited, noisy":  {0, [2]rounds{full, noisy}, [2]rounds{idle, idle}, "whether 100ms or 1s"},
 	} {
 		text := adviceFor(Options{}, Question{Rate: c.rate, Rounds: 3}, c.acked, c.busy)
 		require.Contains(t, text, c.want, name)
-		require.Equal(t, strings.HasSuffix(c.want, "}}"), strings.Contains(text, "Use "), name)
+		last := `no config: .*`
+		if strings.HasSuffix(c.want, "}}") || c.want == tie {
+			last = `config: {.*}`
+		}
+		require.Regexp(t, "\n"+last+"$", text, name)
+		require.Equal(t, 1, strings.Count(text, "config: "), name)
+		require.Equal(t, !strings.HasPrefix(last, "no"), strings.Contains(text, "Use "), name)
+		for line := range strings.Lines(text) {
+			require.LessOrEqual(t, len([]rune(line)), 100, line)
+		}
 	}
+}
+
+func TestNoAdviceForADesignThatNeverSyncs(t *testing.T) {
+	trials := slices.Repeat([]Trial{{Interval: time.Second, Acked: 9}}, 3)
+	s := Options{}.answer(Question{Rounds: 3}, [][]Trial{trials})
+	require.Contains(t, s.Conclusion, "synced nothing")
+}
+
+func TestRangesAndLimitAreDrawn(t *testing.T) {
+	var trials []Trial
+	for _, busy := range []float64{.1, .3, .15} {
+		trials = append(trials, Trial{Interval: time.Second, Busy: busy})
+	}
+	s := Options{Quick: true}.answer(Question{}, [][]Trial{trials})
+	require.Equal(t, []string{
+		"  busy                                  | limit of 20%",
+		"  1s      ...............###############|##############...............  10–30%",
+	}, s.Answer)
+	require.Equal(t, [][3]float64{{1000, 10, 30}}, s.Plots[0].Series[0].Ranges)
+
+	var page strings.Builder
+	require.NoError(t, report.WriteHTML(&page, &report.Report{Sections: []report.Section{s}}))
+	require.Regexp(t, `stroke-dasharray[^>]*><text[^>]*>at most 20%</text>.*<path d="M`, page.String())
+	require.NotRegexp(t, "NaN|Inf", page.String())
 }
 
 func TestNoAdviceFromTooLittle(t *testing.T) {
 	acked := [2]rounds{{9, 9, 9}, {9, 9, 9}}
-	require.Regexp(t, "^No advice.*$", adviceFor(Options{Quick: true}, Question{Rounds: 3}, acked, [2]rounds{}))
-	require.Regexp(t, "^No advice.*$", adviceFor(Options{}, Question{Rounds: 2}, acked, [2]rounds{}))
+	require.Regexp(t, "\nno config: .*$", adviceFor(Options{Quick: true}, Question{Rounds: 3}, acked, [2]rounds{}))
+	require.Regexp(t, "\nno config: .*$", adviceFor(Options{}, Question{Rounds: 2}, acked, [2]rounds{}))
 }
 
 // The topics of a trial add up to the user's partitions and rate.
@@ -133,11 +169,9 @@ func TestQuestionSpecs(t *testing.T) {
 	}
 }
 
-// The reports tell the user which config keys to set, so the server must have them.
-func TestConfigKeysExist(t *testing.T) {
+// The reports tell the user which config key to set, so the server must have it.
+func TestConfigKeyExists(t *testing.T) {
 	page, err := os.ReadFile("../docs/reference/config.md") // generated from the server's keys
 	require.NoError(t, err)
-	for _, key := range []string{commitKey, tickKey} {
-		require.Contains(t, string(page), "`storage."+keyPrefix+key+"`")
-	}
+	require.Contains(t, string(page), "`storage."+keyPrefix+commitKey+"`")
 }

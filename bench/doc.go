@@ -1,8 +1,5 @@
-// Package bench measures the engine and its parts on the machine's own disk, without HTTP. It
-// answers these questions:
-//
-//	Choose   Which commit interval suits a given load?
-//	Cadence  What does it cost to persist consumer state, and which acks does a crash undo?
+// Package bench measures the engine and its parts on the machine's own disk, without HTTP.
+// [Choose] finds the commit interval that suits a given load.
 //
 // Its Go benchmarks compare produces with bare writes and syncs, and measure how costs grow with
 // the number of topics, partitions, consumers, children and messages.

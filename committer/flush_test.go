@@ -153,8 +153,8 @@ func (f driveFile) SyncToDevice() error {
 
 func (f driveFile) FlushDevice() error { return f.d.flush(deviceOf(f.path)) }
 
-// COM-05, COM-27, COM-59: a tick syncs its primes and writeouts file by file, and flushes each
-// device once.
+// COM-05, COM-27, COM-59, PERF-05: a tick syncs its primes and writeouts file by file, and
+// flushes each device once.
 func TestOneFlushForEachDevice(t *testing.T) {
 	r, d := onDrives(t, 6, nil)
 	for i := range 6 {

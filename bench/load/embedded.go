@@ -111,10 +111,7 @@ func (t *embedded) consume(group *clients, c *consumer, wait time.Duration, batc
 
 			c.sent = now()
 			results := t.ack(c.topic, handles)
-			for i, err := range results {
-				if err == nil && t.hooks.Acked != nil {
-					t.hooks.Acked(ds[i])
-				}
+			for _, err := range results {
 				if err != nil && !errors.Is(err, engine.ErrLeaseGone) {
 					group.fail(fmt.Errorf("load: ack: %w", err))
 					return

@@ -87,7 +87,6 @@ func RunEmbedded(s Spec, dir string) (Result, error) {
 // Hooks observe a [Background] load. They may be nil, and are called from several goroutines.
 type Hooks struct {
 	Produced func(took time.Duration) // after each successful produce request
-	Acked    func(*engine.Delivery)   // after each successful ack
 }
 
 // Background creates a topic in e and starts a Full load on it, without measuring or draining. wait

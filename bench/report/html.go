@@ -47,6 +47,7 @@ svg text { fill:var(--dim); font:11px system-ui,sans-serif } svg .label { font-s
 <nav>{{range .}}<a href="#{{.Name}}">{{.Name}}</a>{{end}}</nav>
 {{range .}}<h2 id="{{.Name}}">{{.Name}}</h2>
 {{with .Answer}}<div class="scroll"><pre>{{.}}</pre></div>{{end}}
+{{with .Conclusion}}<p><code>{{.}}</code></p>{{end}}
 <p class="dim"><code>{{.Command}}</code>, {{when .Started}}, took {{took .Seconds}}</p>
 {{range lines .Machine}}<p class="dim">{{.}}</p>
 {{end}}{{range .Sections}}<h3>{{.Title}}</h3>

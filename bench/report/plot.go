@@ -5,6 +5,7 @@ import (
 	"html"
 	"io"
 	"math"
+	"slices"
 	"strings"
 )
 
@@ -174,13 +175,26 @@ func (p *Plot) svg() string {
 				ys = append(ys, pt[1])
 			}
 		}
+		for _, r := range s.Ranges {
+			ys = append(ys, r[1], r[2])
+		}
 	}
+	if p.Limit != nil {
+		ys = append(ys, p.Limit.Y)
+	}
+	ys = slices.DeleteFunc(ys, func(y float64) bool { return p.LogY && y <= 0 })
 	x := newAxis(p.LogX, xs, marginLeft, plotWidth-marginRight)
 	y := newAxis(p.LogY, ys, plotHeight-marginBottom, marginTop)
 	var b strings.Builder
 	fmt.Fprintf(&b, `<svg viewBox="0 0 %[1]g %[2]g" width="%[1]g" height="%[2]g" role="img" aria-label="%[3]s">`,
 		plotWidth, plotHeight, html.EscapeString(p.Title))
 	p.drawGrid(&b, x, y)
+	if l := p.Limit; l != nil && y.shows(l.Y) {
+		at := y.at(l.Y)
+		fmt.Fprintf(&b, `<line class="axis" stroke-dasharray="6 4" x1="%g" x2="%g" y1="%.1f" y2="%.1f"/>`,
+			x.from, x.to, at, at)
+		fmt.Fprintf(&b, `<text x="%g" y="%.1f" text-anchor="end">%s</text>`, x.to, at+14, html.EscapeString(l.Name))
+	}
 	for i, s := range p.Series {
 		drawSeries(&b, s, i, x, y, p)
 	}
@@ -216,6 +230,16 @@ func drawSeries(b *strings.Builder, s Series, number int, x, y axis, p *Plot) {
 		fmt.Fprintf(&dots, `<circle cx="%.1f" cy="%.1f" r="3.5"><title>%s: %s %s, %s %s</title></circle>`,
 			x.at(pt[0]), y.at(pt[1]), html.EscapeString(s.Name),
 			Number(pt[0]), html.EscapeString(p.X), Number(pt[1]), html.EscapeString(p.Y))
+	}
+	for _, r := range s.Ranges {
+		if !x.shows(r[0]) || !y.shows(r[2]) {
+			continue
+		}
+		low := y.from // a logarithmic axis has no 0
+		if y.shows(r[1]) {
+			low = y.at(r[1])
+		}
+		fmt.Fprintf(&dots, `<path d="M%.1f %.1fh12m-6 0V%.1fm-6 0h12" fill="none"/>`, x.at(r[0])-6, low, y.at(r[2]))
 	}
 	fmt.Fprintf(b, `<g class="s%d"><polyline points="%s"/>%s</g>`,
 		number%colours, strings.TrimSpace(path.String()), dots.String())

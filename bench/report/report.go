@@ -28,10 +28,12 @@ type Section struct {
 	Title string `json:"title"`
 	// Answer holds preformatted lines that are shown before the rest of the report.
 	Answer []string `json:"answer,omitempty"`
-	Notes  []string `json:"notes,omitempty"`
-	Table  Table    `json:"table"`
-	Plots  []Plot   `json:"plots,omitempty"`
-	Data   any      `json:"data,omitempty"` // unrounded values behind the table
+	// Conclusion is the result in one line, with which a terminal's output ends.
+	Conclusion string   `json:"conclusion,omitempty"`
+	Notes      []string `json:"notes,omitempty"`
+	Table      Table    `json:"table"`
+	Plots      []Plot   `json:"plots,omitempty"`
+	Data       any      `json:"data,omitempty"` // unrounded values behind the table
 }
 
 // Answer returns the answers of all sections as text, or "" if there are none.
@@ -41,6 +43,14 @@ func (r *Report) Answer() string {
 		lines = append(lines, s.Answer...)
 	}
 	return strings.Join(lines, "\n")
+}
+
+// Conclusion returns the last section's conclusion, or "" if there is none.
+func (r *Report) Conclusion() string {
+	if len(r.Sections) == 0 {
+		return ""
+	}
+	return r.Sections[len(r.Sections)-1].Conclusion
 }
 
 // Table holds formatted rows.
@@ -82,12 +92,20 @@ type Plot struct {
 	LogX   bool     `json:"log_x,omitempty"` // logarithmic axis; points with x ≤ 0 are omitted
 	LogY   bool     `json:"log_y,omitempty"`
 	Series []Series `json:"series"`
+	Limit  *Limit   `json:"limit,omitempty"`
+}
+
+// Limit is a labelled horizontal line.
+type Limit struct {
+	Name string  `json:"name"`
+	Y    float64 `json:"y"`
 }
 
 // Series is one line of a plot.
 type Series struct {
 	Name   string       `json:"name"`
-	Points [][2]float64 `json:"points"` // x and y, ascending in x
+	Points [][2]float64 `json:"points"`           // x and y, ascending in x
+	Ranges [][3]float64 `json:"ranges,omitempty"` // x, and the lowest and highest y there
 }
 
 // Add appends a point to a series, creating the series if necessary. It ignores NaN and infinite
@@ -103,6 +121,16 @@ func (p *Plot) Add(series string, x, y float64) {
 		}
 	}
 	p.Series = append(p.Series, Series{Name: series, Points: [][2]float64{{x, y}}})
+}
+
+// AddRange is like Add for a point that stands for the values from low to high.
+func (p *Plot) AddRange(series string, x, y, low, high float64) {
+	p.Add(series, x, y)
+	for i := range p.Series {
+		if s := &p.Series[i]; s.Name == series && finite(x) && finite(low) && finite(high) {
+			s.Ranges = append(s.Ranges, [3]float64{x, low, high})
+		}
+	}
 }
 
 // WriteJSON writes the report as JSON.

@@ -92,7 +92,7 @@ func TestRatio(t *testing.T) {
 		require.NoError(t, err)
 		s := read.Sections[0]
 		require.Equal(t, []string{"ratio", "–"}, s.Table.Rows[len(s.Table.Rows)-1])
-		require.Contains(t, s.Plots[0].Series, Series{"ratio", [][2]float64{{2, 3}}})
+		require.Contains(t, s.Plots[0].Series, Series{Name: "ratio", Points: [][2]float64{{2, 3}}})
 		data, err := json.Marshal(s.Data)
 		require.NoError(t, err)
 		var rows []row

@@ -82,6 +82,9 @@ func (r *Report) WriteMarkdown(w io.Writer) {
 	if answer := r.Answer(); answer != "" {
 		fmt.Fprintf(w, "```\n%s\n```\n\n", answer)
 	}
+	if conclusion := r.Conclusion(); conclusion != "" {
+		fmt.Fprintf(w, "`%s`\n\n", conclusion)
+	}
 	for _, line := range r.Machine.lines() {
 		fmt.Fprintf(w, "- %s\n", wrap(line, "  "))
 	}

@@ -25,7 +25,7 @@ var parts = []struct {
 	args []string
 }{
 	{"load", []string{"load", "--matrix"}},
-	{"cadence", []string{"cadence", "--study"}},
+	{"cadence", []string{"cadence"}},
 }
 
 func (a *app) allCommand() *cobra.Command {
@@ -34,9 +34,9 @@ func (a *app) allCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "all --out DIR", Short: "Run the benchmarks of the full report",
 		Args: cobra.NoArgs,
-		Long: `Run "load --matrix" and "cadence --study", and write the results to DIR: one
-JSON file per benchmark, plots in report.html and tables in report.md. This takes several minutes
-and needs an idle machine.
+		Long: `Run "load --matrix" and "cadence", and write the results to DIR: one JSON file per
+benchmark, plots in report.html and tables in report.md. This takes several minutes and needs an
+idle machine.
 
 To resume after an interrupt, run the same command again; results from the same binary are kept.
 If a benchmark fails, the report includes its partial results.`,

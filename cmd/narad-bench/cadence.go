@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os/exec"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,7 +11,6 @@ import (
 
 func (a *app) cadenceCommand() *cobra.Command {
 	var q bench.Question
-	var study bool
 	c := &cobra.Command{
 		Use: "cadence", Short: "Choose how often to fsync acks, for your load and disk",
 		Args: cobra.NoArgs,
@@ -22,9 +20,9 @@ messages are then delivered again. No interval loses a message.
 
 The command runs the engine under your load with each interval in turn, for several rounds, on the
 disk of --dir. It shows how long an ack takes to reach the disk, beside the p99 of produces. It
-recommends the shortest interval that keeps up and leaves the disk room to spare, or calls a tie if
-the rounds vary too much. --quick gives no advice. In a cluster, give one node's partitions and rate.
-The guide is docs/guides/cadence.md.`,
+recommends the shortest interval that keeps up and leaves the disk room to spare, and ends with its
+config line, or with the reason why there is none. In a cluster, give one node's partitions and
+rate. The guide is docs/guides/cadence.md.`,
 		Example: `  narad-bench cadence --dir /var/lib/narad --partitions 200 --rate 3000
   narad-bench cadence --intervals 250ms,1s,10s --rate 0 --batch 100`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -38,10 +36,6 @@ The guide is docs/guides/cadence.md.`,
 				return err
 			}
 			return a.report(cmd.Context(), "cadence", func(dir string) ([]report.Section, error) {
-				if study {
-					a.progress("the study takes a few minutes, or less than one with --quick")
-					return bench.Cadence(a.options(dir))
-				}
 				estimate := (q.Estimate() + time.Second).Truncate(time.Second)
 				a.progress("measuring %v; this takes about %v", q, estimate)
 				return bench.Choose(a.options(dir), q)
@@ -59,28 +53,5 @@ The guide is docs/guides/cadence.md.`,
 	f.IntVar(&q.Size, "size", 1024, "message size in bytes")
 	f.DurationVar(&q.Duration, "duration", 3*time.Second, "minimum time of each measurement")
 	f.IntVar(&q.Rounds, "rounds", bench.MinRounds, "how often to measure each interval")
-	f.BoolVar(&study, "study", false, "instead, compare designs and real crashes under fixed loads")
-	for _, name := range []string{"intervals", "partitions", "rate", "batch", "size", "duration", "rounds"} {
-		c.MarkFlagsMutuallyExclusive("study", name)
-	}
 	return c
-}
-
-// trafficCommand runs in the process that the cadence benchmark kills.
-func (a *app) trafficCommand() *cobra.Command {
-	var data string
-	var interval time.Duration
-	c := &cobra.Command{
-		Use: "traffic", Hidden: true, Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error { return bench.Traffic(data, interval, a.stdout) },
-	}
-	c.Flags().StringVar(&data, "data-dir", "", "directory for the data")
-	c.Flags().DurationVar(&interval, "interval", time.Second, "durability interval")
-	c.MarkFlagRequired("data-dir")
-	return c
-}
-
-// trafficProcess returns a command that runs trafficCommand in a copy of this binary.
-func trafficProcess(dir string, interval time.Duration) *exec.Cmd {
-	return exec.Command(executable(), "traffic", "--data-dir", dir, "--interval", interval.String())
 }

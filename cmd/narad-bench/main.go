@@ -47,7 +47,7 @@ func main() {
 	}
 }
 
-// passed prints the final line of a successful run.
+// passed prints the status line of a successful run.
 func (a *app) passed() {
 	fmt.Fprintf(a.stdout, "ok    %s in %s\n", a.measured, report.Duration(time.Since(a.began)))
 }
@@ -99,7 +99,7 @@ func (a *app) root() *cobra.Command {
 	f.StringVar(&a.html, "html", "", "write a page with plots to this file")
 	f.StringVar(&a.profile, "cpuprofile", "",
 		"write a CPU profile of this process to this file, for go tool pprof")
-	root.AddCommand(a.offerVolume(a.cadenceCommand()), a.trafficCommand(), a.loadCommand(),
+	root.AddCommand(a.offerVolume(a.cadenceCommand()), a.loadCommand(),
 		a.isolationCommand(), a.attackCommand(), a.allCommand(), a.offerVolume(a.compareCommand()),
 		a.volumeCommand(), a.scrubCommand())
 	flagtext.AdaptAll(root)
@@ -112,7 +112,7 @@ const naradUsage = "narad binary for servers; default: the one next to this bina
 
 // options returns the options for package bench.
 func (a *app) options(dir string) bench.Options {
-	return bench.Options{Dir: dir, Quick: a.quick, Progress: a.progress, Child: trafficProcess}
+	return bench.Options{Dir: dir, Quick: a.quick, Progress: a.progress}
 }
 
 func (a *app) progress(format string, args ...any) {
@@ -178,6 +178,9 @@ func (a *app) report(
 		return err
 	}
 	a.passed()
+	if conclusion := r.Conclusion(); conclusion != "" {
+		fmt.Fprintln(a.stdout, conclusion)
+	}
 	return nil
 }
 

@@ -1,5 +1,5 @@
 // Package tap wraps a file system to count reads, writes, bytes, syncs and sync time per kind of
-// file. It can also record calls in order to simulate a power loss (see [FS.CutPower]).
+// file in a data directory.
 package tap
 
 import (
@@ -9,22 +9,23 @@ import (
 	"time"
 
 	"narad/env/vfs"
-	"narad/sim/recorder"
+	"narad/internal/statefile"
+	"narad/segment"
 )
 
-// Kind classifies a file by its name.
+// Kind classifies a file by its path.
 type Kind int
 
-// File kinds. Directory counts directory syncs.
+// File kinds.
 const (
-	Ingress    Kind = iota // WAL segments
+	Ingress    Kind = iota // the WAL and the spill logs, with their directories
 	Checkpoint             // WAL checkpoint
-	Partition              // partition log segments
+	Partition              // a partition's segments, indexes and bounds
 	Ahead                  // consumer.ahead
 	Offset                 // consumer.offset
 	Other
-	Directory
-	Kinds // number of kinds
+	Directory // any other
+	Kinds     // number of kinds
 )
 
 var kindNames = [Kinds]string{
@@ -35,21 +36,27 @@ var kindNames = [Kinds]string{
 // String returns the name of the kind.
 func (k Kind) String() string { return kindNames[k] }
 
-func kindOf(name string) Kind {
-	switch base := path.Base(name); {
-	case strings.HasSuffix(base, ".wal"), strings.HasSuffix(base, ".prep"):
-		return Ingress
-	case base == "checkpoint":
+// kindOf classifies a file by its path within the data directory.
+func kindOf(at string) Kind {
+	name := path.Base(at)
+	_, isSegment := segment.ParseFileName(name)
+	_, isIndex := segment.ParseIndexName(name)
+	switch {
+	case inIngress(at) && name == "checkpoint":
 		return Checkpoint
-	case strings.HasSuffix(base, ".log"):
+	case inIngress(at):
+		return Ingress
+	case isSegment, isIndex, name == segment.ActiveIndexFile, name == segment.BoundsFile:
 		return Partition
-	case base == "consumer.ahead":
+	case name == "consumer.ahead":
 		return Ahead
-	case base == "consumer.offset":
+	case name == "consumer.offset":
 		return Offset
 	}
 	return Other
 }
+
+func inIngress(at string) bool { return strings.HasPrefix(at+"/", statefile.IngressDir+"/") }
 
 // Count holds the counters for one kind of file.
 type Count struct {
@@ -88,16 +95,22 @@ func (c Counts) Total() (t Count) {
 	return t
 }
 
+// BesideMessages returns the sums over all kinds that hold no messages. Under a steady load that is
+// the consumer state, whichever files and directories a design keeps it in.
+func (c Counts) BesideMessages() Count {
+	c[Ingress], c[Checkpoint], c[Partition] = Count{}, Count{}, Count{}
+	return c.Total()
+}
+
 type counter struct {
 	reads, readBytes, writes, bytes, syncs, syncTime atomic.Int64
 	_                                                [16]byte // pads to a cache line
 }
 
-// FS is a file system that counts all calls. Create it with [New] or [Recording].
+// FS is a file system that counts all calls. Create it with [New].
 type FS struct {
 	below    vfs.FS
 	counters [Kinds]counter
-	record   *recorder.FS // same as below when recording, otherwise nil
 }
 
 // New wraps below in a file system that counts calls.
@@ -127,7 +140,7 @@ func (t *FS) OpenRoot(name string, create bool) (vfs.Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &dir{d, t}, nil
+	return &dir{d, t, "."}, nil
 }
 
 // OpenFileLimit returns the underlying file system's limit, or 0 if it reports none.
@@ -141,7 +154,8 @@ func (t *FS) OpenFileLimit() int {
 // dir is an instrumented vfs.Dir.
 type dir struct {
 	vfs.Dir
-	tap *FS
+	tap  *FS
+	path string // as opened, from the root
 }
 
 func (d *dir) OpenDir(name string) (vfs.Dir, error) {
@@ -149,7 +163,7 @@ func (d *dir) OpenDir(name string) (vfs.Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &dir{sub, d.tap}, nil
+	return &dir{sub, d.tap, path.Join(d.path, name)}, nil
 }
 
 func (d *dir) Create(name string) (vfs.File, error) { return d.wrap(name, d.Dir.Create) }
@@ -161,7 +175,7 @@ func (d *dir) wrap(name string, open func(string) (vfs.File, error)) (vfs.File, 
 	if err != nil {
 		return nil, err
 	}
-	w := &file{f, d.tap, kindOf(name)}
+	w := &file{f, d.tap, kindOf(path.Join(d.path, name))}
 	if s, ok := f.(vfs.DeviceSyncer); ok {
 		return &deviceFile{w, s}, nil
 	}
@@ -171,7 +185,11 @@ func (d *dir) wrap(name string, open func(string) (vfs.File, error)) (vfs.File, 
 func (d *dir) Sync() error {
 	start := time.Now()
 	err := d.Dir.Sync()
-	d.tap.synced(Directory, start)
+	kind := Directory
+	if inIngress(d.path) {
+		kind = Ingress
+	}
+	d.tap.synced(kind, start)
 	return err
 }
 

@@ -1,7 +1,7 @@
 package tap
 
 import (
-	"math/rand/v2"
+	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,10 +11,6 @@ import (
 	"narad/internal/testutil/testsize"
 )
 
-type chooser struct{ *rand.Rand }
-
-func (c chooser) Choose(n int) int { return c.IntN(n) }
-
 func open(t *testing.T, files vfs.FS) vfs.Dir {
 	t.Helper()
 	d, err := files.OpenRoot(t.TempDir(), false)
@@ -23,18 +19,18 @@ func open(t *testing.T, files vfs.FS) vfs.Dir {
 	return d
 }
 
-// The wrapper passes the conformance suite, with and without recording.
+// The wrapper passes the conformance suite.
 func TestConformance(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, New(vfs.OS{})) })
-	vfstest.Run(t, func(t *testing.T) vfs.Dir { return open(t, Recording(vfs.OS{})) })
 	vfstest.RunFS(t, func(t *testing.T) (vfs.FS, string) { return New(vfs.OS{}), t.TempDir() })
 }
 
 func TestCounts(t *testing.T) {
 	files := New(vfs.OS{})
 	d := open(t, files)
-	f, err := d.Create("00000000000000000001.wal")
+	require.NoError(t, d.Mkdir("ingress"))
+	f, err := d.Create("ingress/00000000000000000001.wal")
 	require.NoError(t, err)
 	before := files.Counts()
 	_, err = f.WriteAt(make([]byte, 100), 0)
@@ -51,8 +47,6 @@ func TestCounts(t *testing.T) {
 	require.EqualValues(t, 10, got[Ingress].ReadBytes)
 	require.EqualValues(t, 1, got[Directory].Syncs)
 	require.EqualValues(t, 3, got.Total().Syncs)
-	_, err = files.CutPower()
-	require.ErrorIs(t, err, ErrNoRecord)
 	require.NoError(t, f.Close())
 }
 
@@ -65,44 +59,24 @@ func TestKinds(t *testing.T) {
 	}
 }
 
-// Synced data survives a power loss. Unsynced data survives only in some images.
-func TestCutPower(t *testing.T) {
-	files := Recording(vfs.OS{})
-	path := t.TempDir()
-	d, err := files.OpenRoot(path, false)
-	require.NoError(t, err)
-	defer d.Close()
-	f, err := d.Create("a")
-	require.NoError(t, err)
-	defer f.Close()
-	write := func(text string, off int64) {
-		_, err := f.WriteAt([]byte(text), off)
-		require.NoError(t, err)
-	}
-	write("synced", 0)
-	require.NoError(t, f.Sync())
-	require.NoError(t, d.Sync())
-	write("unsure", vfs.SectorSize)
-	cut, err := files.CutPower()
-	require.NoError(t, err)
-	write("later", 2*vfs.SectorSize) // after the cut
-	require.NoError(t, f.Sync())
-	read := func(fs vfs.FS) string {
-		d, err := fs.OpenRoot(path, false)
+// A design that replaces a file, or keeps a log of its own, cannot hide its syncs.
+func TestSyncsBesideMessages(t *testing.T) {
+	files := New(vfs.OS{})
+	root := open(t, files)
+	for dir, names := range map[string][]string{
+		"ingress": {"00000000000000000001.wal"},
+		"p00000":  {"00000000000000000000.log", "00000000000000000000.idx", "bounds", "acks.log", "acks.wal"},
+	} {
+		require.NoError(t, root.Mkdir(dir))
+		d, err := root.OpenDir(dir)
 		require.NoError(t, err)
 		defer d.Close()
-		b, err := vfs.ReadFile(d, "a", 1<<20)
-		require.NoError(t, err)
-		return string(b)
+		for _, name := range names {
+			f, err := d.Create(name)
+			require.NoError(t, err)
+			require.NoError(t, errors.Join(f.Sync(), f.Close()))
+		}
+		require.NoError(t, vfs.ReplaceFile(d, "state", nil))
 	}
-	require.Equal(t, "synced", read(cut.Least()))
-	seen := map[int]bool{}
-	draw := chooser{rand.New(rand.NewPCG(1, 1))}
-	for range 50 {
-		text := read(cut.Image(draw))
-		require.Equal(t, "synced", text[:6])
-		require.NotContains(t, text, "later")
-		seen[len(text)] = true
-	}
-	require.Len(t, seen, 2, "with the write that was not synced, and without")
+	require.EqualValues(t, 4, files.Counts().BesideMessages().Syncs)
 }

@@ -129,7 +129,7 @@ NONE < sim/mutants/probe # any instrumented package may import it
 sim/report, sim/mutants, sim/torture, sim/live, cmd/internal/login, internal/version < cmd/narad-sim # the simulator binary contains no daemon
 
 env/vfs, internal/webstyle < bench/report # it renders results regardless of their subject
-sim/recorder < bench/internal/tap # it counts file operations, whoever issues them
+segment, internal/statefile < bench/internal/tap # it counts file operations, whoever issues them
 engine, bench/report, bench/internal/tap, internal/testutil/testcluster < bench/load # it drives the engine, or any server over HTTP
 bench/load < bench # it measures the engine without HTTP
 bench/load, client < bench/compare # it treats every server as a black box
