@@ -54,6 +54,7 @@ type run struct {
 	starts  starts
 	failed  bool            // the story is over
 	existed map[string]bool // by path, when a call last began to create it
+	began   map[int64]int   // by task, the length of the story when its last file call began
 
 	// The current boot.
 	process    *sim.Process // nil between boots
@@ -125,13 +126,15 @@ func (r *run) await(driver string, done <-chan error) (*failure, error) {
 func (s *search) newRun(in shrink.Input) *run {
 	r := &run{
 		Options: s.Options, bounds: in.Bounds,
-		helpers: map[string]bool{}, existed: map[string]bool{}, misused: make(chan *failure, 1),
+		helpers: map[string]bool{}, existed: map[string]bool{}, began: map[int64]int{},
+		misused: make(chan *failure, 1),
 	}
 	r.world = sim.New(sim.Options{
 		Seed: in.Tail, Tail: in.Tail != 0, Choices: append([]uint32{}, in.Choices...), Record: true,
-		Policy:   sim.Policy{Kind: sim.Swarm},
-		MaxSteps: 200_000 + 10_000*int64(s.Ops),
-		Watchdog: -1, // it would miss a run that sleeps for real between its steps
+		Policy:     sim.Policy{Kind: sim.Swarm},
+		MaxSteps:   200_000 + 10_000*int64(s.Ops),
+		Watchdog:   -1, // it would miss a run that sleeps for real between its steps
+		OnIncident: r.happened,
 		Trace: &sim.Trace{
 			Disk: r.called, Write: r.wrote, Line: r.logged, Power: func(p sim.Power) { r.loss = p },
 		},
@@ -152,6 +155,7 @@ func (r *run) hasCrashed() bool { return r.process != nil && !r.process.Alive() 
 // the crash stays at its call when shrinking removes earlier ones.
 func (r *run) calling(op sim.Op, path string) {
 	r.checkTask()
+	r.began[r.world.Current().ID()] = len(r.story)
 	if d := r.machine.Disk(); op == sim.OpCreate {
 		_, _, err := d.Lookup(d.Root(), cleanPath(path))
 		r.existed[path] = err == nil || cleanPath(path) == "."
@@ -175,15 +179,29 @@ func (r *run) crashed(kind sim.CrashKind, _ disk.Report) {
 	}
 }
 
-// called tells of a file call that may have changed something.
+// called tells of a file call that has changed something, other than a write.
 func (r *run) called(c sim.DiskCall) {
 	switch {
-	case c.Op == sim.OpRead || c.Op == sim.OpOpen || c.Op == sim.OpCreate && r.existed[c.Path]:
-	case c.Failed:
-		r.tell(line{text: "  " + callText(c.Op, c.Path) + " fails"})
-	case c.Op != sim.OpWrite:
+	case c.Failed, c.Op == sim.OpRead, c.Op == sim.OpOpen, c.Op == sim.OpWrite:
+	case c.Op == sim.OpCreate && r.existed[c.Path]:
+	default:
 		r.changes++
-		r.tell(line{text: "  " + callText(c.Op, c.Path)})
+		text := "  " + callText(c.Op, c.Path)
+		// A sync need not cover what other tasks have written meanwhile.
+		switch overlap := len(r.story) - r.began[c.Task.ID()]; {
+		case overlap == 1:
+			text += ", begun before the last line"
+		case overlap > 1:
+			text += fmt.Sprintf(", begun before the last %d lines", overlap)
+		}
+		r.tell(line{text: text})
+	}
+}
+
+// happened tells of a file call that a fault has failed.
+func (r *run) happened(i sim.Incident) {
+	if i.Kind == sim.CallFailed {
+		r.tell(line{text: "  " + callText(i.Op, r.world.Current().LastPath()) + " fails"})
 	}
 }
 

@@ -129,6 +129,20 @@ storetest_test.go:`
 	}
 }
 
+func TestStoryShowsThatASyncBeganEarlier(t *testing.T) {
+	o := run(func(t *storetest.T) {
+		t.CrashLoop(func(e *env.Env) {
+			dir, _ := e.FS().OpenRoot("/", false)
+			overlaps := false
+			e.AfterFunc(time.Microsecond, func() { t.Log("meanwhile"); overlaps = true })
+			if !overlaps && dir.Sync() == nil && overlaps {
+				t.FailNow()
+			}
+		})
+	})
+	require.Contains(t, o.report, "> meanwhile\n  sync the directory ., begun before the last line\n")
+}
+
 func setFlag(t *testing.T, name, value string) {
 	old := flag.Lookup(name).Value.String()
 	require.NoError(t, flag.Set(name, value))
@@ -150,6 +164,7 @@ func TestDiskFaultsReachTheStore(t *testing.T) {
 		return nil
 	}))
 	require.Contains(t, o.report, "fault: EIO on write")
+	require.Contains(t, o.report, "write n.tmp fails")
 }
 
 func TestMistakesAreNamed(t *testing.T) {
