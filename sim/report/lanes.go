@@ -40,10 +40,15 @@ func (s *laneSet) sorted() []*lane {
 }
 
 // downsample merges adjacent items of the same kind that are too close to tell apart, until the
-// lane has at most limit items.
+// lane has at most limit items, or only one of each kind.
 func (l *lane) downsample(end float64, limit int) {
 	slices.SortStableFunc(l.Items, func(a, b item) int { return cmp.Compare(a.From, b.From) })
-	for grain := end / 4000; len(l.Items) > limit; grain *= 2 {
+	kinds := map[string]bool{}
+	for _, i := range l.Items {
+		kinds[i.Kind] = true
+	}
+	const nanosecond = 1e-9 // a run may fail at time 0
+	for grain := max(end/4000, nanosecond); len(l.Items) > max(limit, len(kinds)); grain *= 2 {
 		var kept []item
 		counts := map[int]int{}
 		newest := map[string]int{} // by kind

@@ -232,6 +232,16 @@ func TestThin(t *testing.T) {
 	require.InDelta(t, 49.999, l.Items[len(l.Items)-1].To, 0.001, "the end is still there")
 }
 
+// A run with very many lanes leaves each less room than it has kinds of item, and one that fails at
+// once has no length.
+func TestDownsampleEndsWithOneItemOfEachKind(t *testing.T) {
+	for _, end := range []float64{0, 50} {
+		l := lane{Items: []item{{Kind: "write"}, {Kind: "sync"}, {From: end, To: end, Kind: "write"}}}
+		l.downsample(end, 1)
+		require.Len(t, l.Items, 2)
+	}
+}
+
 // A long run's drawing is downsampled, but short lanes keep all their items.
 func TestDownsampleDrawing(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
