@@ -262,12 +262,10 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 		v.ParentDelay, v.AttachStart = time.Duration(link.DelayMs)*ms, h.attaches[t.Name]
 		v.Paused = v.Paused || link.Pause != metastore.Pause{}
 	}
-	// A topic that runs out of room for IDs, or cannot read an original for 5 s, may deliver a
-	// duplicate within the window. The history cannot tell when that happens, so it is given the
-	// window only if there is room for every message, and no partition gets stuck. Otherwise the
-	// checks on engine events judge deduplication.
-	hasRoom := t.DedupRecords >= maxMessages && (h.run.plan.LimitDivisor == 0 || h.run.plan.Cluster != nil)
-	if hasRoom && h.run.plan.Stuck == 0 {
+	// A topic that runs out of room for IDs may deliver a duplicate within the window. The history
+	// cannot tell when that happens, so it is given the window only if there is room for every
+	// message. Otherwise the checks on engine events judge deduplication.
+	if t.DedupRecords >= maxMessages && (h.run.plan.LimitDivisor == 0 || h.run.plan.Cluster != nil) {
 		v.DedupWindow = time.Duration(t.DedupWindowMs) * ms
 	}
 	return v
@@ -408,4 +406,16 @@ func (h *recorder) oneCopyTopics() (names []string) {
 		}
 	}
 	return names
+}
+
+// forgetDedupWindow takes the window out of the settings that a topic has now, because one of its
+// partitions could not read an original for 5 s. The checks on engine events, which know the
+// offsets, then judge its duplicates and count the waiver.
+func (h *recorder) forgetDedupWindow(topic string) {
+	for i := range slices.Backward(h.Topics) {
+		if h.Topics[i].Name == topic {
+			h.Topics[i].DedupWindow = 0
+			return
+		}
+	}
 }

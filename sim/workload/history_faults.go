@@ -237,6 +237,10 @@ func (n *node) recordEvent(v engine.Event) {
 		n.endFault(openFault{what: moving, key: v.Key})
 		n.recordMove(v.Key)
 		n.served = slices.DeleteFunc(n.served, func(p history.Partition) bool { return p == partitionOf(v.Key) })
+	case event.OriginalUnread:
+		if h.run.plan.Stuck > 0 { // any other cause is recorded as damage
+			h.forgetDedupWindow(v.Key.Topic)
+		}
 	case event.TopicPurged:
 		n.stopServing(v.Topic.Name)
 	case event.TopicDeleted:
