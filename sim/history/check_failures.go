@@ -138,8 +138,9 @@ func (c *checker) mayHaveFailedBy(k *storedCopy, n int, next *lease, at int) boo
 func (c *checker) unseenFailures(t *topic, from, to time.Duration) (n int) {
 	if c.Complete {
 		for _, call := range t.consumes {
-			// A server's lease cannot fail unless its response was sent (RTY-16).
-			if call.Outcome == Unknown && call.Embedded && call.Start <= to {
+			// A server's lease cannot fail unless its response was sent (RTY-16). An embedded
+			// consume takes no lease after its End, because it ends with its process.
+			if call.Outcome == Unknown && call.Embedded && call.Start <= to && from <= call.End {
 				n++
 			}
 		}

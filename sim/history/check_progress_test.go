@@ -167,3 +167,11 @@ func TestChildGetsItsCopyInTime(t *testing.T) {
 		situation{"", sent + "10 consume topic=kid until=18.9" + late},
 		situation{"INV-22", sent + "10 consume topic=kid until=19.1" + late})
 }
+
+// RTY-08
+func TestLostEmbeddedConsumeExplainsOnlyEarlierMessages(t *testing.T) {
+	const lost = "6 consume unknown embedded=1; "
+	complete(t, 1, topicOf(Tracked, 1),
+		situation{"", "5 produce a; " + lost + "90 deliver a count=2"},
+		situation{"RTY-08", lost + "7 produce a; 90 deliver a count=2"})
+}

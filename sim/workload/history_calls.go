@@ -315,7 +315,7 @@ func (n *node) loseConsumes() {
 	for _, calls := range n.consuming { // order-free: they are sorted below
 		for _, c := range calls {
 			kind := h.current[c.Topic].Kind
-			mayHaveFailed := c.Embedded && kind == history.Tracked
+			mayHaveFailed := c.Embedded && kind == history.Tracked && h.hasOutlastedLease(c)
 			if h.Nodes > 1 && kind != "" || kind == history.DurableLeases || kind == history.Ordered || mayHaveFailed {
 				c.Start, c.End, c.Outcome, c.Pinned, c.Partition = h.now(), h.now(), history.Unknown, false, 0
 				lost = append(lost, c)
@@ -324,6 +324,16 @@ func (n *node) loseConsumes() {
 	}
 	slices.SortFunc(lost, func(a, b history.Call) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 	h.Calls, n.consuming = append(h.Calls, lost...), nil
+}
+
+// hasOutlastedLease reports whether a consume that is under way is old enough for a lease of its
+// own to have expired.
+func (h *recorder) hasOutlastedLease(c history.Call) bool {
+	age := h.now() - c.Start
+	return slices.ContainsFunc(h.Topics, func(t history.Topic) bool {
+		lease := cmp.Or(c.Visibility, t.Visibility)
+		return t.Name == c.Topic && age >= lease-lease/100 // the node's clock may be fast
+	})
 }
 
 // settleOpsInHistory has the operations on a lease that a client can ask for.
