@@ -26,7 +26,7 @@ const (
 // the queue and checks the clients' history. NARAD_KILLS sets the number of kills (default 2, or 5
 // in long runs). See also narad-sim torture.
 //
-// FAIL-10, FAIL-12, FAIL-37, DEL-01, DEL-06, DEL-07, DEL-17, REC-05, REC-07, API-04; see package
+// FAIL-10, FAIL-12, DEL-01, DEL-06, DEL-07, DEL-17, REC-05, REC-07, API-04; see package
 // torture for the invariants.
 func TestKill(t *testing.T) {
 	kills := testsize.Pick(2, 2, 5)

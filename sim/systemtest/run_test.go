@@ -330,12 +330,12 @@ func (p *process) isEmpty(topic string) error {
 
 // checkHistory declares the faults, and judges what the traffic and the workers have seen.
 func (r *run) checkHistory() {
-	r.traffic.Declare(r.declaredFaults()...)
-	if r.workers != nil {
-		r.workers.Check(false, func(payload string) bool {
-			return !r.replicated(traffic.JobTopic) && r.waive("job lost", r.destroyer(payload))
-		})
+	isUnknown := func(p history.Partition) bool { return !slices.Contains(r.traffic.Topics(), p.Topic) }
+	for _, f := range r.declaredFaults() {
+		f.Partitions = slices.DeleteFunc(f.Partitions, isUnknown)
+		r.traffic.Declare(f)
 	}
+	r.checkJobs()
 	verdict := r.traffic.Check()
 	r.tally = verdict.Tally
 	for i, v := range verdict.Violations {
@@ -549,14 +549,10 @@ func (r *run) declaredFaults() (all []history.Fault) {
 	return all
 }
 
-// declare returns f as a fault of the history, which knows only the traffic's topics.
+// declare returns f as a fault of the history that has hit only the given partitions.
 func (r *run) declare(f fault, kind history.FaultKind, hit []history.Partition) history.Fault {
-	d := history.Fault{Kind: kind, Node: f.Node, Start: f.From, End: f.To, Partitions: []history.Partition{}}
-	for _, p := range hit {
-		if slices.Contains(r.traffic.Topics(), p.Topic) {
-			d.Partitions = append(d.Partitions, p)
-		}
-	}
+	d := history.Fault{Kind: kind, Node: f.Node, Start: f.From, End: f.To}
+	d.Partitions = append([]history.Partition{}, hit...) // nil would stand for all
 	if kind == history.LoseDisk || kind == history.Corrupt {
 		d.Messages = map[string][]string{}
 		for number, m := range r.traffic.Messages() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/sim/history"
 	"narad/sim/traffic"
 )
 
@@ -46,6 +47,36 @@ func (r *run) connectWorker() *client.Client {
 func (r *run) stopWorkers() {
 	if r.workers != nil {
 		r.workers.Stop()
+	}
+}
+
+// checkJobs judges what the workers have seen. Unlike the history's rules, theirs need to know of a
+// leader's faults even if it has kept its place.
+func (r *run) checkJobs() {
+	if r.workers == nil {
+		return
+	}
+	var faults []history.Fault
+	for _, f := range r.during(0, forever) {
+		hit := f.Partitions
+		if hit == nil {
+			hit = r.ownedBy(f.Node, f.From, f.To)
+		}
+		if kind := historyKinds[f.Cause]; kind != "" {
+			faults = append(faults, r.declare(f, kind, hit))
+		}
+	}
+	isReplicated := r.replicated(traffic.JobTopic)
+	if isReplicated {
+		faults = append(faults, r.failovers()...)
+	}
+	jobs := r.workers.Check(false, faults, func(payload string) bool {
+		return !isReplicated && r.waive("job lost", r.destroyer(payload))
+	})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, n := range jobs.Waived {
+		r.waivers[name] += n
 	}
 }
 

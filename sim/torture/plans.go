@@ -131,7 +131,7 @@ func (c *clusterRun) drainJobs() error {
 		return c.isEmpty(traffic.JobTopic, traffic.DeadJobTopic)
 	})
 	c.workers.Stop()
-	j := c.workers.Check(true, func(string) bool { return false })
+	j := c.workers.Check(true, c.traffic.History().Faults, func(string) bool { return false })
 	c.report.Jobs = j
 	c.figure("jobs", "%d accepted, %d completed, %d dead-lettered", j.Accepted, j.Completed, j.Dead)
 	c.figure("deploys", "%d, which interrupted %d handlers; %d lost their lease",

@@ -131,6 +131,10 @@ func (t *Traffic) receive(ctx context.Context, topic *topic, limit int, wait tim
 		return nil
 	}
 
+	for i := range batch {
+		t.checkFields(&batch[i])
+	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(batch) == 0 {
@@ -154,6 +158,25 @@ func (t *Traffic) receive(ctx context.Context, topic *topic, limit int, wait tim
 	t.counts.Deliveries += len(batch)
 	t.lastDelivery = max(t.lastDelivery, shared.End)
 	return leases
+}
+
+// checkFields checks what a history does not show of a delivery: that a tracked message has an ID
+// and a count, and what a dead letter says about its death.
+func (t *Traffic) checkFields(got *client.Message) {
+	t.mu.Lock()
+	m := t.byPayload[string(got.Payload)]
+	t.mu.Unlock()
+	if m == nil { // the history reports it
+		return
+	}
+	if m.tracked && (got.ID == "" || got.DeliveryCount == 0) {
+		t.Object("RTY-04", "message %s has the ID %q and the delivery count %d in %s",
+			m.name, got.ID, got.DeliveryCount, got.Topic)
+	}
+	// The consumers send no error text.
+	if note := got.DeadLetter; note != nil && (note.Topic != m.Topic || note.Error != "") {
+		t.Object("RTY-09", "message %s of %s is a dead letter with %+v", m.name, m.Topic, *note)
+	}
 }
 
 func (m *Message) noteDelivery(from offset) {

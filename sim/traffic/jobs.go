@@ -67,62 +67,58 @@ type Jobs struct {
 	Accepted, Completed, Dead int // jobs
 	Interrupted, LostLeases   int // attempts
 	Deploys                   int
+	Waived                    map[string]int // by anomaly and cause
 }
 
 // Check objects to each broken promise of docs/guides/retries.md to the author of a worker, and
-// counts the jobs. The faults must have been declared.
+// counts the jobs. Each of the faults lists the partitions of [JobTopic] that its node has served,
+// or nil for all.
 //
 //   - RTY-03: an accepted job is completed or dead-lettered, unless destroyed reports that a fault
 //     has taken its only copy.
 //   - RTY-08, RTY-09: only its own failures count against a job, so a healthy one is never
 //     dead-lettered. Neither a deploy nor one frozen node is an excuse.
 //   - A broken job's dead letter has its error text.
-//   - Without a fault, a job runs again only after it has failed or a deploy has interrupted it.
+//   - A job runs again only after it has failed or a deploy has interrupted it, or because of a
+//     fault of its partition's owner, or of two other nodes at once.
 //   - Work outlasts every outage.
 //
 // A busy machine can let any lease expire. With realTime, single failures and repeats therefore
 // pass, but a healthy job's dead letter never does.
-func (w *Workers) Check(realTime bool, destroyed func(payload string) bool) Jobs {
-	faults := w.t.History().Faults
-	during := func(from, to time.Duration) []history.Fault {
-		return slices.DeleteFunc(slices.Clone(faults), func(f history.Fault) bool {
-			return f.End < from-w.lease || f.Start > to || f.Kind == history.Clock
-		})
-	}
+func (w *Workers) Check(realTime bool, faults []history.Fault, destroyed func(payload string) bool) Jobs {
+	e := &excuses{faults: faults, lease: w.lease, waived: map[string]int{}}
 	for _, j := range w.jobs {
-		since := j.sent // only the last failure is judged here; checkAttempts judges the others
-		if n := len(j.attempts); n > 0 {
-			since = j.attempts[n-1].began
-		}
-		excused := !realTime && mayExpireLeases(during(since, j.died))
 		switch {
 		case j.letter == nil:
 			if j.accepted && !j.has(completed) && !destroyed(j.payload) {
 				w.t.Object("RTY-03", "a job was neither completed nor dead-lettered: %v", j)
 			}
 		case j.flaw == healthy:
-			if !excused {
+			if realTime || !e.waive("healthy job dead-lettered", e.causeOfDeath(j)) {
 				w.t.Object("RTY-09", "a healthy job was dead-lettered: %v", j)
 			}
-		case j.letter.Error == "" && (realTime || excused): // its last lease has expired
+		case j.letter.Error == "" && (realTime || e.waive("no error text", e.causeOfDeath(j))):
 		case !strings.Contains(j.letter.Error, j.errorText()):
 			w.t.Object("RTY-09", "a dead letter lacks its job's error text: %v", j)
 		}
 		if !realTime {
-			w.checkAttempts(j, during)
+			w.checkAttempts(j, e)
 		}
 	}
 	for _, x := range w.exits {
 		// A node on a replaced volume may not know the topic or the user yet.
-		if !slices.ContainsFunc(during(x.at, x.at), func(f history.Fault) bool { return f.Kind == history.LoseDisk }) {
+		isReplaced := func(f history.Fault) bool { return f.Kind == history.LoseDisk }
+		if !e.waive("Work ended", e.find(x.at-w.lease, x.at, isReplaced)) {
 			w.t.Object("RTY-03", "Work ended at %v: %v", x.at, x.err)
 		}
 	}
-	return w.count()
+	n := w.count()
+	n.Waived = e.waived
+	return n
 }
 
 // checkAttempts compares each attempt with the previous one at the same offset.
-func (w *Workers) checkAttempts(j *job, during func(from, to time.Duration) []history.Fault) {
+func (w *Workers) checkAttempts(j *job, e *excuses) {
 	latest := map[offset]*attempt{}
 	for _, a := range j.attempts {
 		since, failures, mayRepeat := j.sent, 0, true
@@ -134,28 +130,18 @@ func (w *Workers) checkAttempts(j *job, during func(from, to time.Duration) []hi
 		}
 		latest[a.at] = a
 
-		faults := during(since, a.began)
-		if a.count-1 > failures && !mayExpireLeases(faults) {
+		if a.count-1 > failures && !e.waive("job blamed", e.causeOfExpiry(since, a.began, a.isHitBy)) {
 			w.t.Object("RTY-08", "the delivery at %v counts a failure that is not the job's: %v", a.began, j)
 		}
-		if !mayRepeat && len(faults) == 0 {
-			w.t.Object("INV-05", "a job ran again at %v without a fault: %v", a.began, j)
+		if !mayRepeat && !e.waive("job repeated", e.causeOfRepeat(since, a.began, a.isHitBy)) {
+			w.t.Object("INV-05", "a job ran again at %v, although its owner had no fault: %v", a.began, j)
 		}
 	}
 }
 
-// mayExpireLeases reports whether faults can let the lease of a healthy job expire as a failure. A
-// lease leaves Work the time to wait for one frozen node, but not for a second.
-func mayExpireLeases(faults []history.Fault) bool {
-	for _, f := range faults {
-		alsoFrozen := func(g history.Fault) bool {
-			return g.Kind == history.Pause && g.Node != f.Node && g.Start <= f.End && f.Start <= g.End
-		}
-		if f.Kind != history.Move && (f.Kind != history.Pause || slices.ContainsFunc(faults, alsoFrozen)) {
-			return true
-		}
-	}
-	return false
+// isHitBy reports whether f has struck the owner of the attempt's partition.
+func (a *attempt) isHitBy(f history.Fault) bool {
+	return f.Partitions == nil || slices.Contains(f.Partitions, a.at.Partition)
 }
 
 // String implements fmt.Stringer.
