@@ -447,5 +447,5 @@ func (f *file) ino() disk.Ino { return disk.Ino(f.inner.ID().Inode) }
 
 func (f *file) target() Target { return Target{Handle: f.ino()} }
 
-// Space implements [vfs.SpaceTeller]. It takes no time and never faults.
+// Space implements [vfs.SpaceReporter]. It takes no time and never faults.
 func (d *dir) Space() (vfs.Space, error) { return vfs.SpaceOf(d.inner) }

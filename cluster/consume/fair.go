@@ -33,8 +33,8 @@ const (
 	// restFactor bounds what a distant or overloaded owner costs the consumers here. After a take
 	// that was slower than ProbeTimeout, it is not preferred for this many times as long.
 	restFactor = 4
-	// surveyBackoff is how long an owner is left out after a call has timed out or is unknown to
-	// it. Other failures cost little, and come from a restart or handover that may soon be over.
+	// surveyBackoff is how long an owner is left out after a call has timed out. Other failures
+	// cost little, and come from a restart or handover that may soon be over.
 	surveyBackoff      = 2 * time.Second
 	shortSurveyBackoff = 200 * time.Millisecond
 )

@@ -474,7 +474,7 @@ func (h *fileHandle) Size() (int64, error) {
 // Close implements vfs.File.
 func (h *fileHandle) Close() error { return h.close("close") }
 
-// Space implements [vfs.SpaceTeller]. It fails with errors.ErrUnsupported when the disk has no
+// Space implements [vfs.SpaceReporter]. It fails with errors.ErrUnsupported when the disk has no
 // capacity set.
 func (h *dirHandle) Space() (vfs.Space, error) {
 	d := h.fs.disk

@@ -54,7 +54,7 @@ func (r *rig) close() {
 func (r *rig) poll() { r.m.Poll() }
 
 // learn polls until the figures of every partition are known. A round loads only as many as fit
-// in learnBudget, and the next one shows them.
+// in loadBudget, and the next one shows them.
 func (r *rig) learn() {
 	require.Eventually(r.t, func() bool {
 		r.poll()
