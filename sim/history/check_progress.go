@@ -233,7 +233,7 @@ func (w *waitChecker) checkStall(s stall, since time.Duration) bool {
 	for i := 0; isAllowed && late == nil && i < min(len(w.open), maxCandidates); i++ {
 		o := &w.open[i]
 		d := o.next.delivery
-		// A rate may have to wait for one interval after the last lease, and after the first demand.
+		// A rate may have to wait for one interval after the last lease, and the first demand.
 		interval := intervalOf(v.Rate)
 		if d.Key != "" {
 			interval = max(interval, intervalOf(v.KeyRate))

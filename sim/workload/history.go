@@ -324,8 +324,8 @@ type owedAnswer struct {
 	calls int // the length of the history
 }
 
-// awaited is [recorder.missing] for a drain that polls for all topics. Each answer takes a pass over
-// the history, so one stands for a second unless clients have done more than ask for messages.
+// awaited is [recorder.missing] for a drain that polls for all topics. Each answer takes a pass
+// over the history, so one stands for a second unless clients have done more than ask for messages.
 func (h *recorder) awaited(topics []engine.TopicSpec) string {
 	last := &h.lastOwed
 	isNews := func(c history.Call) bool { return c.Op != history.Consume }

@@ -92,8 +92,8 @@ func (p *Partition) countUnacked(log *segment.Log, end, cutoff, retentionMs int6
 	return entries + end - from - int64(last-first), nil
 }
 
-// countDelayed counts the records from an offset on that have a delay of at least delayMs. It is for
-// those that the intake has not reached, whose delays are known only to the log.
+// countDelayed counts the records from an offset on that have a delay of at least delayMs. It is
+// for those that the intake has not reached, whose delays are known only to the log.
 func countDelayed(log *segment.Log, from, delayMs int64) (n int64, _ error) {
 	for offset, hw := from, log.HighWatermark(); offset < hw; offset++ {
 		rec, found, err := viewDeliverable(log, offset)
