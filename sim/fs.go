@@ -283,6 +283,7 @@ func (f *file) read(b []byte, off int64, direct bool) (n int, err error) {
 		clear(b[n:])
 	}
 	a.p.w.stats.BytesRead += int64(n)
+	a.transferred(n)
 	if a.p.w.Logging() {
 		a.log(err != nil, "[%d,+%d) %d %v", off, len(b), n, outcome(err))
 	}
@@ -296,6 +297,7 @@ func (f *file) WriteAt(b []byte, off int64) (n int, err error) {
 		return 0, err
 	}
 	n, err = f.write(&a, b, off)
+	a.transferred(n)
 	a.noteResult(err)
 	f.changed(OpWrite, err)
 	if a.p.w.Logging() {

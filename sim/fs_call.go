@@ -22,6 +22,7 @@ type fsAccess struct {
 	choice uint32
 	fault  Fault
 	start  int64 // true time
+	extra  int64 // what Machine.SyncTime adds to its latency
 }
 
 // Each file call consumes one choice, however many random properties it has, so that a shrunk
@@ -134,6 +135,9 @@ func (p *Process) enter(op Op, to Target, path string, kind *fileKind, size int)
 	if onTarget := p.machine.OnTarget; onTarget != nil {
 		onTarget(op, to)
 	}
+	if syncTime := p.machine.SyncTime; syncTime != nil && (op == OpSync || op == OpSyncDir) {
+		a.extra = int64(syncTime(to.Handle))
+	}
 	a.t = w.current
 	a.t.path = path
 	w.stats.DiskOps++
@@ -211,7 +215,14 @@ func (a *fsAccess) latency() int64 {
 		d += int64(l.Stall.at(part(a.choice, partStallTime)))
 		a.p.machine.slowUntil = max(a.p.machine.slowUntil, a.p.w.now+d)
 	}
-	return d + max(a.p.machine.hungUntil-a.p.w.now, 0)
+	return d + a.extra + max(a.p.machine.hungUntil-a.p.w.now, 0)
+}
+
+// transferred counts the bytes of a read or a write.
+func (a *fsAccess) transferred(n int) {
+	if a.t != nil {
+		a.kind.calls[a.op].Bytes += int64(n)
+	}
 }
 
 // failing reports whether an injected fault makes the call fail.

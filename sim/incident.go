@@ -30,7 +30,7 @@ const (
 
 // Delays up to these are those of a healthy machine and network, and so no incidents.
 const (
-	healthyTaskDelay   = 10 * time.Millisecond
+	HealthyDelay       = 10 * time.Millisecond // of a task or a file call
 	healthyPacketDelay = 50 * time.Millisecond
 )
 
@@ -47,7 +47,7 @@ func (m *Machine) ReportMetadataStall(d time.Duration) {
 
 // reportDelay reports that a task of m has to wait for d, if that is unusually long.
 func (m *Machine) reportDelay(d time.Duration) {
-	if d > healthyTaskDelay {
+	if d > HealthyDelay {
 		m.w.report(Incident{Kind: TaskDelayed, Machine: m.name, For: d})
 	}
 }

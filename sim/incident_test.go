@@ -16,7 +16,7 @@ func TestIncidentsAreReported(t *testing.T) {
 
 		a.Pause(time.Second)
 		a.JumpWall(-time.Minute)
-		a.reportDelay(healthyTaskDelay)
+		a.reportDelay(HealthyDelay)
 		a.reportDelay(time.Second)
 		w.Net().Partition("a", "b")
 		w.Net().Heal()

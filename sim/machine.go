@@ -73,6 +73,9 @@ type Machine struct {
 	OnTarget func(op Op, to Target)
 	// OnSync is like OnCall for the sync of a file that has this many unsynced sectors.
 	OnSync func(path string, sectors int)
+	// SyncTime, if set, is called as the sync of a file or directory begins, and returns how much
+	// longer than its [Latency] it takes. It must not park.
+	SyncTime func(disk.Ino) time.Duration
 	// OnUnsynced, if set, is called for each change that a task has not synced when it ends, goes
 	// idle or renames something. It must not park.
 	OnUnsynced func(Unsynced)

@@ -83,6 +83,7 @@ func (s *Stats) lost(r disk.Report) {
 // PlaceCount counts the events at a crash site: a named point or a [CallPlace].
 type PlaceCount struct {
 	Passed   int64 // visits
+	Bytes    int64 // reads and writes only: how much they have transferred
 	Switched int64 // points only: visits during which other tasks ran
 	Lingered int64 // points only: visits delayed by Policy.Linger or Machine.Hold
 	// crashes, indexed by CrashKind, that hit while a task was here
@@ -92,6 +93,7 @@ type PlaceCount struct {
 // Add adds d to c.
 func (c *PlaceCount) Add(d PlaceCount) {
 	c.Passed += d.Passed
+	c.Bytes += d.Bytes
 	c.Switched += d.Switched
 	c.Lingered += d.Lingered
 	c.Crashed[ProcessCrash] += d.Crashed[ProcessCrash]

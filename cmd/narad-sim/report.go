@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"os"
 
 	"github.com/dustin/go-humanize"
@@ -45,15 +46,18 @@ func show(c campaign.Case, a failureFlags, patch string) (workload.Result, error
 	return r.Result, writeReport(r, a.report)
 }
 
-func writeReport(r *report.Recording, file string) error {
+func writeReport(r *report.Recording, file string) error { return writePage(os.Stdout, file, r.HTML) }
+
+// writePage writes an HTML file, and says so on out.
+func writePage(out io.Writer, file string, render func(io.Writer) error) error {
 	var page bytes.Buffer
-	if err := r.HTML(&page); err != nil {
+	if err := render(&page); err != nil {
 		return err
 	}
 	if err := os.WriteFile(file, page.Bytes(), 0o644); err != nil {
 		return err
 	}
-	fmt.Printf("wrote %s, %s; open it in a browser\n", file, humanize.IBytes(uint64(page.Len())))
+	fmt.Fprintf(out, "wrote %s, %s; open it in a browser\n", file, humanize.IBytes(uint64(page.Len())))
 	return nil
 }
 

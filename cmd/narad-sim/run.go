@@ -52,6 +52,8 @@ other with an optional :TOPIC/PARTITION. A MESSAGE is a name, or a range: m1..m9
 ` + scenario.Reference(),
 		Example: `  narad-sim run ack-window.txt
   narad-sim run ack-window.txt --explain
+  narad-sim run load.txt --costs --vary commit-interval=100ms,1s,10s
+  narad-sim run load.txt --costs --against ./narad-sim.before
   narad-sim run scenarios --junit report.xml
   narad-sim run ack-window.txt --seed 7 --report run.html
   narad-sim run ack-window.txt --mutant ` + exampleMutant,
@@ -80,11 +82,14 @@ func pointsCommand() *cobra.Command {
 // runFlags are the options of "narad-sim run".
 type runFlags struct {
 	paths                        []string
-	file                         string // the scenario that is being played
+	file                         string           // the scenario that is being played
+	setting                      scenario.Setting // of --vary, with which it is played
 	report, junit, mutantName    string
 	seeds, nth                   int
 	first, seed                  uint64
 	single, log, checks, explain bool
+
+	costFlags
 
 	mutant  mutants.Mutant
 	forward []string // the arguments for the mutated binary
@@ -97,10 +102,12 @@ func (f *runFlags) register(set *pflag.FlagSet) {
 	set.Uint64Var(&f.seed, "seed", 0, "replay a single seed, step by step")
 	set.IntVar(&f.nth, "nth", 1, `with --seed: the operation at which a fault with "each" strikes`)
 	set.BoolVar(&f.log, "log", false, "with --seed: print every event and file operation")
-	set.StringVar(&f.report, "report", "", "draw the first failing run, or else the first, in the HTML `file`")
+	set.StringVar(&f.report, "report", "",
+		"draw the first failing run, or else the first, in the HTML `file`; with --costs, plot those")
 	set.StringVar(&f.junit, "junit", "", "write the verdict of each scenario to `file` as JUnit XML")
 	set.BoolVar(&f.explain, "explain", false, "say why messages came back or did not come, and why requests failed")
 	set.BoolVar(&f.checks, "checks", false, "count the promises that were judged, and list the checks that ran")
+	f.costFlags.register(set)
 	set.StringVar(&f.mutantName, "mutant", "", "plant the bug `name` first")
 }
 
@@ -117,7 +124,7 @@ func (f *runFlags) validate(set *pflag.FlagSet) (err error) {
 	case set.Changed("mutant"):
 		f.mutant, err = findMutant(f.mutantName)
 	}
-	return err
+	return cmp.Or(err, f.costFlags.validate(set))
 }
 
 func (f *runFlags) run() int {
@@ -125,10 +132,15 @@ func (f *runFlags) run() int {
 	switch {
 	case err != nil:
 		return cannotRun(err)
+	case len(files) > 1 && len(f.settings) > 0:
+		return usageError("narad-sim run", errors.New("--costs and --vary take one scenario, but there are several"))
 	case len(files) > 1 && f.report != "":
 		return usageError("narad-sim run", errors.New("--report draws one scenario, but there are several"))
 	case f.mutant.Name != planted:
 		return runMutated(f.mutant, f.forward)
+	case f.costs:
+		f.file = files[0]
+		return f.compareCosts()
 	}
 
 	start, suite := time.Now(), junitSuite{Name: "narad-sim run"}
@@ -195,13 +207,30 @@ func findScenarios(paths []string) (files []string, err error) {
 	return files, nil
 }
 
-// play plays f.file. If that fails, it also returns all that it has printed.
-func (f *runFlags) play() (verdict, *junitFailure, error) {
+// parse reads f.file with f.setting.
+func (f *runFlags) parse() (*scenario.Scenario, error) {
 	text, err := textfile.ReadFile(f.file, maxScenarioBytes)
 	if err != nil {
-		return verdict{}, nil, err
+		return nil, err
 	}
-	s, err := scenario.Parse(f.file, string(text))
+	s, err := scenario.ParseWith(f.file, string(text), f.setting)
+	return s, f.withSetting(err)
+}
+
+// withSetting says that an error, if there is one, has occurred with f.setting.
+func (f *runFlags) withSetting(err error) error {
+	if err != nil && f.setting != (scenario.Setting{}) {
+		return fmt.Errorf("with %v: %w", f.setting, err)
+	}
+	return err
+}
+
+// play plays f.file. If that fails, it also returns all that it has printed.
+func (f *runFlags) play() (verdict, *junitFailure, error) {
+	if len(f.settings) > 0 {
+		f.setting = f.settings[0]
+	}
+	s, err := f.parse()
 	if err != nil {
 		return verdict{}, nil, err
 	}
@@ -332,6 +361,9 @@ func (f *runFlags) replayLine(r *scenario.Run) string {
 	args := fmt.Sprintf("run %s --seed %d", report.ShellQuote(f.file), r.Seed)
 	if r.Sweep != nil {
 		args += fmt.Sprint(" --nth ", r.Nth)
+	}
+	if f.setting != (scenario.Setting{}) {
+		args += " --vary " + report.ShellQuote(f.setting.String())
 	}
 	args += " --report run.html"
 	if planted != "" || strings.Contains(filepath.ToSlash(os.Args[0]), "/go-build") {

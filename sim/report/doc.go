@@ -11,7 +11,7 @@
 //
 // [Causes] explains a run of a scenario file that has violated nothing, by the scenario's names.
 //
-// [CrashHTML] presents the result of package crash in the same style.
+// [CrashHTML] and [CostsHTML] present the results of packages crash and cost in the same style.
 //
 // This package is not a stable API.
 package report

@@ -23,16 +23,20 @@ import (
 
 // Limits that keep a slip of the keyboard from exhausting the machine.
 const (
-	maxNodes    = 7
-	maxRange    = 20_000
-	maxSize     = 1 << 20
-	maxDuration = 30 * 24 * time.Hour
+	maxNodes     = 7
+	maxRange     = 20_000
+	maxSize      = 1 << 20
+	maxJobs      = 50_000 // of all loads
+	maxLoadBytes = 128 << 20
+	maxConsumers = 1000
+	maxDuration  = 30 * 24 * time.Hour
 )
 
 type parser struct {
 	*Scenario
-	subject *Step // of an expect line
-	joined  int   // nodes so far
+	subject  *Step // of an expect line
+	joined   int   // nodes so far
+	override Setting
 }
 
 func newParser(file string) *parser {
@@ -45,7 +49,10 @@ func newParser(file string) *parser {
 }
 
 // Parse parses the text of a scenario. file names it in messages.
-func Parse(file, text string) (*Scenario, error) {
+func Parse(file, text string) (*Scenario, error) { return ParseWith(file, text, Setting{}) }
+
+// ParseWith is like [Parse], but gives a flag another value on every line that can have it.
+func ParseWith(file, text string, override Setting) (*Scenario, error) {
 	decoded, err := textfile.Decode([]byte(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s, %w", file, err)
@@ -53,6 +60,9 @@ func Parse(file, text string) (*Scenario, error) {
 	// A comment must end at any line break, or it would swallow the steps after it.
 	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(decoded))
 	p := newParser(file)
+	if err := p.beginOverride(override); err != nil {
+		return nil, err
+	}
 	for i, line := range strings.Split(text, "\n") {
 		st := &Step{Line: i + 1, Count: 1}
 		st.Partition = engine.AnyPartition
@@ -73,9 +83,15 @@ func Parse(file, text string) (*Scenario, error) {
 	if len(p.Steps) == 0 {
 		return nil, fmt.Errorf("%s has no steps", file)
 	}
+	if err := p.checkOverride(); err != nil {
+		return nil, err
+	}
 	p.Seeds = cmp.Or(p.Seeds, p.defaultSeeds())
 	return p.Scenario, nil
 }
+
+// jobsPerSeed is about how many jobs take as long to simulate as a scenario without a load.
+const jobsPerSeed = 60
 
 // defaultSeeds returns as many seeds as run in seconds. Even idle virtual time has a cost.
 func (s *Scenario) defaultSeeds() int {
@@ -87,11 +103,14 @@ func (s *Scenario) defaultSeeds() int {
 	}
 	length := time.Second + s.Horizon()
 	for _, st := range s.Steps {
-		if st.Word == "sleep" {
+		if st.Word == "sleep" || st.Word == "load" {
 			length += st.Duration
 		}
 	}
 	seeds = min(seeds, int(budget/length))
+	if jobs, _ := s.loads(); jobs > 0 {
+		seeds = min(seeds, seeds*jobsPerSeed/jobs)
+	}
 	if s.Sweep != nil {
 		seeds /= 10
 	}
@@ -153,6 +172,7 @@ func (p *parser) flags(w word, st *Step, args []string) (rest []string, err erro
 		set.DurationVar(&st.Within, "within", 0, "")
 	}
 	flagtext.Adapt(set)
+	overridden := p.override.Word == w.name
 	var known []string
 	set.VisitAll(func(f *pflag.Flag) { known = append(known, "--"+f.Name) })
 	for ; len(args) > 0; args = args[1:] {
@@ -175,19 +195,32 @@ func (p *parser) flags(w word, st *Step, args []string) (rest []string, err erro
 			args = args[1:]
 			value = args[0]
 		}
-		switch f.Value.Type() {
-		case "duration":
-			if value != terms.Forever { // only the flags that know it accept it
-				_, err = parseDuration(value)
-			}
-		case "int", "int64":
-			_, err = parseCount(value)
+		if overridden && f.Name == p.override.Flag {
+			continue
 		}
-		if err = cmp.Or(err, f.Value.Set(value)); err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
+		if err := setFlag(f, value); err != nil {
+			return nil, err
 		}
 	}
-	return rest, nil
+	if overridden {
+		err = setFlag(set.Lookup(p.override.Flag), p.override.Value)
+	}
+	return rest, err
+}
+
+func setFlag(f *pflag.Flag, value string) (err error) {
+	switch f.Value.Type() {
+	case "duration":
+		if value != terms.Forever { // only the flags that know it accept it
+			_, err = parseDuration(value)
+		}
+	case "int", "int64":
+		_, err = parseCount(value)
+	}
+	if err = cmp.Or(err, f.Value.Set(value)); err != nil {
+		return fmt.Errorf("--%s: %w", f.Name, err)
+	}
+	return nil
 }
 
 // arguments distributes args among the word's parameters, of which at most one is flexible.
@@ -406,6 +439,8 @@ func (p *parser) add(w word, st *Step) error {
 	case st.Word == "limit":
 		spec := p.Topic(st.Topic).Spec.EditedWith(st.Patch)
 		return cmp.Or(spec.CheckImplied(st.Patch), spec.Validate())
+	case st.Word == "load":
+		return p.addLoad(st)
 	case st.Word == "produce":
 		if err := p.addMessages(st); err != nil {
 			return err
@@ -425,6 +460,8 @@ func (p *parser) set(st *Step) error {
 		return fmt.Errorf("a cluster has 3 to %d nodes", maxNodes)
 	case st.Word == "nodes":
 		p.Nodes = st.Count
+	case st.Word == "disk" && (p.Disk.Latency > time.Second || p.Disk.IOPS < 100 || p.Disk.Throughput < 1e6):
+		return errors.New("a disk has a latency of up to 1s, and at least 100 IOPS and 1000000 bytes per second")
 	case min(s.CommitInterval, s.TickInterval) < 10*time.Millisecond || s.CommitInterval > time.Minute:
 		return errors.New("the intervals must be from 10ms to 1m")
 	case s.TickInterval > 100*time.Millisecond:
@@ -488,6 +525,29 @@ func (p *parser) addTopic(st *Step) error {
 		return fmt.Errorf("a topic that is created again needs the flags of line %d", first.Line)
 	}
 	return s.Validate()
+}
+
+// loads returns the jobs of all loads, and their bytes.
+func (s *Scenario) loads() (jobs int, bytes int64) {
+	for _, st := range s.Steps {
+		jobs += st.Jobs()
+		bytes += int64(st.Jobs()) * int64(st.Size)
+	}
+	return jobs, bytes
+}
+
+func (p *parser) addLoad(st *Step) error {
+	const maxBatch = min(engine.MaxProduceBatch, engine.MaxConsumeBatch)
+	switch jobs, bytes := p.loads(); {
+	case st.Load.Rate > maxJobs || jobs > maxJobs || bytes > maxLoadBytes:
+		return fmt.Errorf("the loads of a scenario have at most %d jobs and %d MiB; lower the rate or the duration",
+			maxJobs, maxLoadBytes>>20)
+	case st.Jobs() == 0:
+		return errors.New("the load is over before its first job; raise the rate or the duration")
+	case st.Load.Batch > maxBatch:
+		return fmt.Errorf("a batch has at most %d jobs", maxBatch)
+	}
+	return p.addMessages(st)
 }
 
 func (p *parser) addMessages(st *Step) error {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"narad/env"
+	"narad/sim/cost"
 	"narad/sim/history"
 )
 
@@ -54,17 +55,20 @@ type Result struct {
 // NodePath names a file or a directory on a node's disk.
 type NodePath struct{ Node, Path string }
 
-// Run is one run of a scenario. The player fills in the fields after Nth.
+// Run is one run of a scenario. The player fills in the fields after Measures.
 type Run struct {
 	*Scenario
 	Seed uint64
 	Nth  int // the operation at which Sweep strikes, from 1
+	// Measures asks for the Costs. That does not change the run.
+	Measures bool
 
 	Results   map[*Step]*Result // of the steps that have begun
 	Names     []string          // of the messages, by the numbers that the checkers use
 	Struck    string            // the operation that Nth turned out to be, or "" if there were fewer
 	Unchecked string            // why the final checks were skipped, or ""
 	Promises  history.Tally     // what was judged and waived
+	Costs     cost.Sample       // nil unless the last step has ended
 	Err       error             // a violation, or an [*Error]
 }
 
@@ -85,7 +89,7 @@ func (r *Run) outcome(st *Step) string {
 	if r.Partitions(st.Topic) > 1 && !asked {
 		slices.SortStableFunc(list, func(a, b Delivery) int {
 			if r.Topic(st.Topic).Spec.Ordered {
-				return cmp.Compare(r.produced[a.Name].Key, r.produced[b.Name].Key)
+				return cmp.Compare(r.keyOf(a.Name), r.keyOf(b.Name))
 			}
 			return cmp.Or(cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name))
 		})
@@ -94,6 +98,14 @@ func (r *Run) outcome(st *Step) string {
 		return fmt.Sprintf("%s, then %s", abbreviate(list), got.Status)
 	}
 	return abbreviate(list)
+}
+
+// keyOf returns the key of a message. The jobs of a load have none.
+func (s *Scenario) keyOf(name string) string {
+	if st := s.produced[name]; st != nil {
+		return st.Key
+	}
+	return ""
 }
 
 // abbreviate lists deliveries, with ranges for those whose names count up.

@@ -22,6 +22,7 @@ type Scenario struct {
 	Nodes   int
 	Seeds   int // how many to run by default
 	Storage Storage
+	Disk    *Disk // nil for the simulator's ordinary SSD
 	Steps   []*Step
 	Topics  []*Step // the step that first creates each topic
 	Sweep   *Step   // the fault that is aimed at each operation in turn, or nil
@@ -37,6 +38,21 @@ type Storage struct {
 	SegmentBytes, WALSegmentBytes           int64
 	LedgerEntries                           int
 	Zstd, Preallocate                       bool
+}
+
+// Disk is the speed of every node's volume. Reads and writes use the page cache, so only syncs
+// make requests to it.
+type Disk struct {
+	Latency    time.Duration // of each request
+	IOPS       int
+	Throughput int64 // in bytes per second
+}
+
+// Load is a steady stream of jobs.
+type Load struct {
+	Rate      int // jobs per second
+	Batch     int // jobs in each request
+	Consumers int
 }
 
 // Step is one line that does something. Its word determines which fields are set.
@@ -59,6 +75,7 @@ type Step struct {
 	Remote bool // the step is about another cluster
 
 	Attributes
+	Load                      Load
 	Wait, Timeout, Visibility time.Duration
 	Delivery                  int // which delivery of a message to settle, from 1; 0: the latest
 
@@ -74,6 +91,12 @@ type Step struct {
 
 	expects []*expectation
 }
+
+// Jobs returns how many jobs a step produces as a load.
+func (st *Step) Jobs() int { return int(float64(st.Load.Rate) * st.Duration.Seconds()) }
+
+// Produces reports whether a step sends messages.
+func (st *Step) Produces() bool { return st.Word == "produce" || st.Word == "load" }
 
 // Damage says where a fault damages a node's files. Each seed chooses what it leaves open.
 type Damage struct {

@@ -72,6 +72,9 @@ func TestExamples(t *testing.T) {
 			if strings.Contains(text, "expect sometimes") {
 				seeds += 15
 			}
+			if strings.Contains(text, "\nload ") { // a seed costs as much as a hundred others
+				seeds = max(seeds/100, 1)
+			}
 			require.Empty(t, findings(t, text, seeds))
 
 			lines, changed := strings.Split(text, "\n"), 0

@@ -40,6 +40,8 @@ var words = []word{
 	{"nodes", "COUNT", setting, "Run a cluster, whose nodes are n1, n2 and so on. The default is one node.", nil},
 	{"seeds", "COUNT", setting, "Run this many seeds, unless the command line has --seeds.", nil},
 	{"storage", "", setting, "Change the storage settings of every node.", storageFlags},
+	{"disk", "", setting,
+		"Give every node a cloud volume. The defaults are those of narad-bench --volume.", diskFlags},
 
 	{"topic", "NAME", request, "Create a topic.", topicFlags},
 	{"produce", "TOPIC MESSAGE...", request,
@@ -52,6 +54,8 @@ var words = []word{
 	{"reject", "MESSAGE...", request, "Send messages to the dead-letter topic.", settleFlags},
 	{"extend", "MESSAGE...", request, "Renew the leases of messages.", extendFlags},
 	{"drain", "TOPIC", request, "Consume and ack until nothing more comes.", drainFlags},
+	{"load", "TOPIC DURATION", request,
+		"Produce jobs at a steady rate, while consumers ack them. Errors do not stop it.", loadFlags},
 	{"redrive", "TOPIC", request, "Send a topic's dead letters back to where they failed.", nil},
 	{"grow", "TOPIC COUNT", request, "Raise a topic's number of partitions to COUNT.", nil},
 	{"limit", "TOPIC", request, "Change the limits of a topic. The final drain removes them.", limitFlags},
@@ -169,6 +173,30 @@ func storageFlags(p *parser, f *pflag.FlagSet, _ *Step) {
 	f.BoolVar(&s.Preallocate, "wal-prealloc", s.Preallocate, "preallocate the WAL's files")
 	f.IntVar(&s.LedgerEntries, "ledger-entries", s.LedgerEntries, "delayed messages kept in memory")
 	f.BoolVar(&s.Zstd, "zstd", s.Zstd, "compress the partitions' logs")
+}
+
+func diskFlags(p *parser, f *pflag.FlagSet, _ *Step) {
+	if p.Disk == nil {
+		p.Disk = &Disk{Latency: time.Millisecond, IOPS: 3000, Throughput: 125e6}
+	}
+	d := p.Disk
+	f.DurationVar(&d.Latency, "latency", d.Latency, "the time of each request")
+	f.IntVar(&d.IOPS, "iops", d.IOPS, "the most requests per second")
+	f.Int64Var(&d.Throughput, "throughput", d.Throughput, "the most `bytes` per second")
+}
+
+func loadFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	st.Timeout, st.Load.Consumers = time.Minute, 8
+	f.IntVar(&st.Load.Rate, "rate", 100, "jobs per second")
+	f.IntVar(&st.Size, "size", 100, "bytes of each job")
+	f.IntVar(&st.Load.Batch, "batch", 1, "jobs in each produce, and the most in each consume and ack")
+	f.Func("consumers", "their `number`, which may be 0 (default 8)", func(arg string) (err error) {
+		n := &st.Load.Consumers
+		if *n, err = strconv.Atoi(arg); err != nil || *n < 0 || *n > maxConsumers {
+			return fmt.Errorf("%q is not a number from 0 to %d", arg, maxConsumers)
+		}
+		return nil
+	})
 }
 
 func topicFlags(p *parser, f *pflag.FlagSet, st *Step) {

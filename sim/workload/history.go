@@ -348,7 +348,7 @@ func (h *recorder) setSlack() {
 	for _, t := range h.current { // order-free: a sum
 		partitions += t.Partitions
 	}
-	h.Slack = 20*time.Millisecond + time.Duration(partitions*syncsPerPartition)*steadyLatency().Sync.Max
+	h.Slack = 20*time.Millisecond + time.Duration(partitions*syncsPerPartition)*h.run.healthySync()
 }
 
 // checkHistories judges what the clients of a finished run have seen.

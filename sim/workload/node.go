@@ -297,8 +297,8 @@ func (n *node) boot() {
 	})
 }
 
-func (n *node) options(e *env.Env) engine.Options {
-	p := n.run.plan
+// engineOptions returns the settings of every node's engine.
+func (p *plan) engineOptions(e *env.Env) engine.Options {
 	o := engine.Options{
 		Env:                   e.WithLimitDivisor(p.LimitDivisor),
 		CommitInterval:        p.Interval,
@@ -306,7 +306,7 @@ func (n *node) options(e *env.Env) engine.Options {
 		SegmentBytes:          p.Segment,
 		WALSegmentBytes:       p.WALSegment,
 		OpenFiles:             16 * p.Files,
-		MaxConsumerFiles:      files(p),
+		MaxConsumerFiles:      files(*p),
 		IdleAfter:             p.IdleAfter,
 		ColdRetentionInterval: p.ColdRetention,
 		ScrubInterval:         p.ScrubInterval,
@@ -324,6 +324,12 @@ func (n *node) options(e *env.Env) engine.Options {
 	if p.lacksIDMemory() {
 		o.DedupEntries = 1
 	}
+	return o
+}
+
+func (n *node) options(e *env.Env) engine.Options {
+	p := &n.run.plan
+	o := p.engineOptions(e)
 	if n.store != nil {
 		o.Metastore = n.store
 	}

@@ -21,8 +21,9 @@ import (
 // parts' clients and faults, and of the supervisors that restart nodes. The driver then drains the
 // topics and judges the run, like any other.
 //
-// play_requests.go has the clients' steps, play_faults.go and play_members.go the faults,
-// play_children.go the child topics, and play_damage.go and play_losses.go the damage to files.
+// play_requests.go and play_load.go have the clients' steps, play_faults.go and play_members.go the
+// faults, play_children.go the child topics, and play_damage.go and play_losses.go the damage to
+// files. play_costs.go measures the run.
 
 // Playing returns the options that play a scenario, and record what happens in r.
 func Playing(r *scenario.Run) Options { return Options{Seed: r.Seed, play: r} }
@@ -36,6 +37,9 @@ func scenarioPlan(s *scenario.Scenario) plan {
 		Interval: s.Storage.CommitInterval, Tick: s.Storage.TickInterval, IdleAfter: s.Storage.IdleAfter,
 		Segment: s.Storage.SegmentBytes, WALSegment: s.Storage.WALSegmentBytes,
 		Preallocate: s.Storage.Preallocate, ScrubInterval: s.Storage.ScrubInterval,
+	}
+	if s.Disk != nil { // a volume adds the rest; see volume.syncTime
+		p.Latency.Sync = sim.Range{Max: s.Disk.Latency / 10}
 	}
 	p.Churn = time.Second // any fault may keep a topic from being created
 	p.Throttles, p.LimitsSize = s.HasLimits(), s.HasLimits()
@@ -109,7 +113,7 @@ func (r *run) playsBlackBoxes() bool {
 // addPlayer adds the parts that play the run's scenario.
 func (r *run) addPlayer() {
 	out := r.scenario
-	*out = scenario.Run{Scenario: out.Scenario, Seed: out.Seed, Nth: out.Nth}
+	*out = scenario.Run{Scenario: out.Scenario, Seed: out.Seed, Nth: out.Nth, Measures: out.Measures}
 	out.Results = map[*scenario.Step]*scenario.Result{}
 	p := &player{
 		run: r, out: out, striking: r.e.NewGroup(), background: r.e.NewGroup(),
@@ -118,6 +122,9 @@ func (r *run) addPlayer() {
 		tearing: map[*node]*scenario.Result{}, isolated: map[*node]bool{},
 	}
 	p.backups = map[*disk.Disk]*disk.Disk{}
+	if out.Measures {
+		r.meter = &meter{player: p}
+	}
 	r.draining = true // keeps the nodes and clients from adding faults of their own
 	r.staying, r.hiding = true, out.Horizon()
 	for _, n := range p.nodes {
@@ -150,7 +157,7 @@ func (r *run) tellScenario(err error) error {
 	if err == nil && r.verdict.Unknown > 0 {
 		err = errors.New("a history check timed out")
 	}
-	r.scenario.Promises, r.scenario.Err = r.promises, err
+	r.scenario.Promises, r.scenario.Costs, r.scenario.Err = r.promises, r.meter.costs(), err
 	return err
 }
 
@@ -168,6 +175,7 @@ func (p *player) playSteps() {
 	for _, st := range p.out.Steps {
 		p.advanceAims(st)
 		p.forgetReplaced()
+		p.meter.beginAt(st)
 		p.w.Notef(sim.StepLine, "scenario: line %d: %s", st.Line, st.Text)
 		res := &scenario.Result{At: p.w.Now().Sub(0)}
 		p.out.Results[st] = res
@@ -178,6 +186,7 @@ func (p *player) playSteps() {
 		}
 	}
 	p.background.Wait()
+	p.meter.end()
 }
 
 func (p *player) awaitLastFaults() {
@@ -207,6 +216,8 @@ func (p *player) do(st *scenario.Step, res *scenario.Result) {
 		p.consume(st, res)
 	case "drain":
 		p.drainTopic(st, res)
+	case "load":
+		p.load(st, res)
 	case "ack", "nack", "release", "reject", "extend":
 		p.settleNamed(st, res)
 	case "purge", "delete", "grow", "limit", "move", "abort-move", "redrive":

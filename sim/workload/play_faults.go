@@ -78,6 +78,9 @@ const scenarioDisk = 1 << 40
 // crashes.
 func (p *player) hook(n *node) {
 	n.m.Disk().SetCapacity(scenarioDisk)
+	if p.out.Disk != nil {
+		n.m.SyncTime = newVolume(n, *p.out.Disk).syncTime
+	}
 	n.m.Hold = func(point string) time.Duration {
 		for _, a := range slices.Clone(p.aims) {
 			if a.watches(n) && a.Aim.MatchesPoint(point) {
@@ -87,6 +90,9 @@ func (p *player) hook(n *node) {
 		return 0
 	}
 	n.m.OnTarget = func(op sim.Op, to sim.Target) {
+		if op == sim.OpSync {
+			p.meter.mayCopyDisk()
+		}
 		if len(p.aims)+len(p.failures) > 0 {
 			p.beforeCall(n, op, to.Path(n.m.Disk()))
 		}
@@ -381,7 +387,7 @@ func (p *player) breakDisk(n *node, cause check.Cause) {
 
 // slowDisk delays one call, or every sync until the next heal.
 func (p *player) slowDisk(a *aim, n *node) {
-	slow, delay := steadyLatency(), sim.Range{Min: a.Duration, Max: a.Duration}
+	slow, delay := p.plan.Latency, sim.Range{Min: a.Duration, Max: a.Duration}
 	lasting := a.op == sim.OpAny
 	if lasting {
 		slow.Sync = delay
@@ -392,7 +398,7 @@ func (p *player) slowDisk(a *aim, n *node) {
 	n.m.SetLatency(slow)
 	p.onHeal = append(p.onHeal, func() {
 		lasting = false
-		n.m.SetLatency(steadyLatency())
+		n.m.SetLatency(p.plan.Latency)
 	})
 
 	ends := []func(){

@@ -239,16 +239,22 @@ func (p *player) number(st *scenario.Step, n *node, name string) int {
 
 func (p *player) produce(st *scenario.Step, res *scenario.Result) {
 	for names := range slices.Chunk(st.Messages, 100) {
-		n := p.via(st)
-		ids, batch := make([]int, len(names)), make([]engine.Message, len(names))
-		for i, name := range names {
-			ids[i] = p.number(st, n, name)
-			batch[i], p.sentBy[ids[i]] = p.sent[ids[i]], st
-		}
-		got, err := n.attempt(batch, st.Timeout)
-		note(res, n, got.stepResult(err))
-		res.LastCall().Produced = ids
+		_ = p.produceBatch(st, res, names) // res has the outcome
 	}
+}
+
+// produceBatch makes one produce.
+func (p *player) produceBatch(st *scenario.Step, res *scenario.Result, names []string) error {
+	n := p.via(st)
+	ids, batch := make([]int, len(names)), make([]engine.Message, len(names))
+	for i, name := range names {
+		ids[i] = p.number(st, n, name)
+		batch[i], p.sentBy[ids[i]] = p.sent[ids[i]], st
+	}
+	got, err := n.attempt(batch, st.Timeout)
+	note(res, n, got.stepResult(err))
+	res.LastCall().Produced = ids
+	return err
 }
 
 // producing is the player's hook for each produce that reaches a node.

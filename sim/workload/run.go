@@ -13,6 +13,7 @@ import (
 	"narad/env"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/cost"
 	"narad/sim/fronts"
 	"narad/sim/history"
 	"narad/sim/model"
@@ -152,6 +153,7 @@ type run struct {
 	e         *env.Env // the environment outside the simulated machines
 	plan      plan
 	scenario  *scenario.Run // nil unless the run plays one
+	meter     *meter        // nil unless that scenario's costs are measured
 	messages  *check.Messages
 	recorders []*recorder // one for a cluster, and otherwise one for each node
 	promises  history.Tally
@@ -269,6 +271,9 @@ func newRun(o Options) *run {
 		MaxBurst: maxBurstSteps,
 		Hang:     o.Hang,
 		Tolerate: o.mutes,
+	}
+	if o.play != nil && o.play.Measures {
+		so.FileKind = cost.KindOf
 	}
 	if o.Tail != 0 {
 		so.Seed = o.Tail

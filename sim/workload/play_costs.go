@@ -1,0 +1,157 @@
+package workload
+
+import (
+	"errors"
+	"time"
+
+	"narad/engine"
+	"narad/engine/private"
+	"narad/env"
+	"narad/sim"
+	"narad/sim/cost"
+	"narad/sim/disk"
+	"narad/sim/scenario"
+)
+
+// This file measures a scenario, from its first produce to the end of its last step. Measuring
+// takes no simulated time and draws no choice, so it does not change a run.
+//
+// How long an ack is at risk depends on the design, and only recovery knows what the bytes on a disk
+// mean. So the meter copies a single node's disk now and then. After the run it starts an engine on
+// what was durable in each copy, and looks which acked messages come back.
+
+// meter measures a run. A nil meter measures nothing.
+type meter struct {
+	player *player
+	period cost.Period
+	start  env.Instant
+	// copies are about gap apart. Whenever there are maxDiskCopies, every other one is dropped.
+	copies []diskCopy
+	gap    time.Duration
+}
+
+const maxDiskCopies = 16
+
+type diskCopy struct {
+	*disk.Disk
+	at      env.Instant
+	started env.Instant // the process; the acks of earlier ones may have been undone already
+}
+
+func (m *meter) isRunning() bool { return m != nil && m.period.Before != nil && m.period.After == nil }
+
+// beginAt begins the period if st is the first step that produces.
+func (m *meter) beginAt(st *scenario.Step) {
+	if m != nil && m.period.Before == nil && st.Produces() {
+		m.start, m.period.Before = m.player.w.Now(), m.player.w.Stats().Calls
+	}
+}
+
+func (m *meter) end() {
+	if !m.isRunning() {
+		return
+	}
+	p := m.player
+	m.copyDisk()
+	m.period.End, m.period.After = p.w.Now().Sub(0), p.w.Stats().Calls
+	m.period.Stored = map[string]int64{}
+	for _, n := range p.present() {
+		for _, f := range filesUnder(n.m.Disk(), "data") {
+			if info, _ := n.m.Disk().Stat(f.ino); !f.dir {
+				m.period.Stored[cost.KindOf(f.path)] += info.Size
+			}
+		}
+	}
+}
+
+// mayCopyDisk is called before each sync, when the most is at risk.
+func (m *meter) mayCopyDisk() {
+	if !m.isRunning() {
+		return
+	}
+	now := m.player.w.Now()
+	if n := len(m.copies); n > 0 && now < m.copies[n-1].at.Add(m.gap) {
+		return
+	}
+	if m.copyDisk(); len(m.copies) == maxDiskCopies {
+		for i := range maxDiskCopies / 2 {
+			m.copies[i] = m.copies[2*i+1]
+		}
+		m.copies, m.gap = m.copies[:maxDiskCopies/2], now.Sub(m.start)/(maxDiskCopies/2)
+	}
+}
+
+func (m *meter) copyDisk() {
+	p := m.player
+	if n := p.nodes[0]; p.cluster == nil && n.engine != nil {
+		m.copies = append(m.copies, diskCopy{n.m.Disk().Clone(), p.w.Now(), p.startedAt})
+	}
+}
+
+// costs returns the costs of a finished run, or nil if it has not got through its last step.
+func (m *meter) costs() cost.Sample {
+	if m == nil || m.period.After == nil {
+		return nil
+	}
+	calls := m.player.recorders[0].Calls
+	for _, c := range m.copies {
+		since, at := c.started.Sub(0), c.at.Sub(0)
+		probe := cost.NewProbe(calls, since, at, func(cost.Copy) bool { return true })
+		if probe.Acks == 0 {
+			continue
+		}
+		// If the engine cannot serve from the copy, no ack has survived.
+		if delivered, err := m.recoverFrom(c); err == nil {
+			probe = cost.NewProbe(calls, since, at, func(k cost.Copy) bool { return delivered[k] })
+		}
+		m.period.Probes = append(m.period.Probes, probe)
+	}
+	return cost.Measure(m.period, calls)
+}
+
+// recoverFrom returns all that an engine delivers from the durable part of a copy, in a world of
+// its own. That begins after every stored lease has ended.
+func (m *meter) recoverFrom(c diskCopy) (map[cost.Copy]bool, error) {
+	p := m.player
+	w := sim.New(sim.Options{Seed: p.out.Seed, MaxSteps: maxSteps, MaxBurst: maxBurstSteps})
+	machine := w.Machine("probe", sim.MachineConfig{
+		Latency: steadyLatency(), WallOffset: c.at.Sub(0) + p.hiding + time.Minute,
+	})
+	machine.ReplaceDisk(c.Durable())
+	machine.Disk().SetCapacity(0)
+
+	delivered := map[cost.Copy]bool{}
+	var err error
+	machine.Boot(func(e *env.Env) {
+		defer w.Stop()
+		var eng *engine.Internals
+		if eng, err = engine.Private.Open("data", p.plan.engineOptions(e)); err != nil {
+			return
+		}
+		for _, t := range eng.Topics("", 0) {
+			err = errors.Join(err, collectCopies(eng, t.Name, delivered))
+		}
+	})
+	failure := w.Run(0)
+	return delivered, errors.Join(failure, err)
+}
+
+// collectCopies acks the messages of a topic until none comes, and adds them to delivered.
+func collectCopies(eng *engine.Internals, topic string, delivered map[cost.Copy]bool) error {
+	for {
+		request := &private.ConsumeRequest{Topic: topic, Wait: 2 * time.Second}
+		ds, err := eng.ConsumeBatch(request, engine.MaxConsumeBatch, nil)
+		if errors.Is(err, engine.ErrEmpty) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		for _, d := range ds {
+			delivered[cost.Copy{
+				Topic: topic, Message: messageName(d.Payload), Partition: int(d.Partition), Offset: d.Offset,
+			}] = true
+		}
+		eng.AckDeliveries(ds, private.OpAck) // one that fails comes again
+	}
+}
