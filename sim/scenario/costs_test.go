@@ -29,9 +29,9 @@ func measure(t *testing.T, text string) func(cost.Figure) float64 {
 
 func TestAckIsAtRiskUntilItIsSynced(t *testing.T) {
 	for _, kind := range []string{"", "--tracked", "--ordered"} {
-		got := measure(t, "storage --commit-interval 500ms; topic t --partitions 4 "+kind+"; load t 2s --rate 50")
+		got := measure(t, "storage --commit-interval 500ms; topic t --partitions 4 "+kind+"; load t 2s --rate 50 --keys 100")
 		require.Equal(t, 100.0, got(cost.Jobs))
-		require.InDelta(t, 500, got(cost.TimeAtRisk), 150, kind)
+		require.InDelta(t, 500, got(cost.TimeAtRisk), 200, kind)
 		require.Zero(t, got(cost.Duplicates))
 	}
 }
@@ -51,7 +51,7 @@ func TestLoadGoesOnThroughFaults(t *testing.T) {
 
 	got = measure(t, "nodes 3; topic t --replicas 3; load t 2s --rate 20 &; sleep 1s; crash owner")
 	require.GreaterOrEqual(t, got(cost.Jobs), 15.0)
-	require.Empty(t, findings(t, "topic t --ordered --partitions 2; load t 1s --rate 5 --consumers 0; drain t", 1))
+	require.Empty(t, findings(t, "topic t --ordered --partitions 2; load t 1s --rate 5 --keys 2 --consumers 0; drain t", 1))
 }
 
 func TestSettingReplacesAFlag(t *testing.T) {

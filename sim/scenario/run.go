@@ -100,7 +100,7 @@ func (r *Run) outcome(st *Step) string {
 	return abbreviate(list)
 }
 
-// keyOf returns the key of a message. The jobs of a load have none.
+// keyOf returns the key of a message. It does not know those of a load's jobs.
 func (s *Scenario) keyOf(name string) string {
 	if st := s.produced[name]; st != nil {
 		return st.Key

@@ -53,6 +53,7 @@ type Load struct {
 	Rate      int // jobs per second
 	Batch     int // jobs in each request
 	Consumers int
+	Keys      int // 0: the jobs have none
 }
 
 // Step is one line that does something. Its word determines which fields are set.

@@ -190,6 +190,7 @@ func loadFlags(_ *parser, f *pflag.FlagSet, st *Step) {
 	f.IntVar(&st.Load.Rate, "rate", 100, "jobs per second")
 	f.IntVar(&st.Size, "size", 100, "bytes of each job")
 	f.IntVar(&st.Load.Batch, "batch", 1, "jobs in each produce, and the most in each consume and ack")
+	f.IntVar(&st.Load.Keys, "keys", 0, "give the produces this many keys in turn, as an ordered topic needs")
 	f.Func("consumers", "their `number`, which may be 0 (default 8)", func(arg string) (err error) {
 		n := &st.Load.Consumers
 		if *n, err = strconv.Atoi(arg); err != nil || *n < 0 || *n > maxConsumers {

@@ -35,7 +35,11 @@ func (p *player) load(st *scenario.Step, res *scenario.Result) {
 			for i := range names {
 				names[i] = fmt.Sprintf("job%d:%d", st.Line, sent+i+1) // no file can name it
 			}
-			if p.produceBatch(st, res, names) == nil {
+			produce := *st
+			if keys := st.Load.Keys; keys > 0 {
+				produce.Key = fmt.Sprint("key", sent/st.Load.Batch%keys)
+			}
+			if p.produceBatch(&produce, res, names) == nil {
 				accepted += len(names)
 			}
 		})
