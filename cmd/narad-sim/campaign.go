@@ -56,7 +56,7 @@ func runCampaign(f flags) int {
 	}
 	id := campaignID{
 		Commit: commit(), Profile: c.Profile, First: c.First, Seeds: c.Seeds, Twice: c.Twice,
-		Goals: goalsRequired(f.goals, *c),
+		Goals: goalsRequired(f.goals, *c), Allow: c.Allow.String(),
 	}
 	if f.shard.Of > 0 {
 		if err := f.beginShard(&id); err != nil {

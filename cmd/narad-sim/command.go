@@ -70,6 +70,7 @@ Profiles:` + profileHelp(),
   narad-sim --mutant ` + exampleMutant + ` --report failure.html
   narad-sim --profile cluster --seeds 10000 --resume FILE
   narad-sim --budget 1h --shard 3/16       # one machine's part; see "merge"
+  narad-sim --allow design                 # is my change to the engine safe?
   narad-sim --twice                        # check determinism
   narad-sim --seed 42                      # replay a seed with its event log
   narad-sim --seed 42 --shrink -o min.json # minimize a failure
@@ -101,7 +102,7 @@ the tests that the patch names, and report which check catches the bug. A mutant
 that survives is a failure. Run this inside the module; it needs the go command.`,
 		Example: `  narad-sim mutants --list
   narad-sim mutants --only ack-by-offset
-  narad-sim mutants --mute check/ # which bugs do the other checks catch?
+  narad-sim mutants --allow design # which bugs break more than the design?
   narad-sim mutants --part 0/4    # the first of four shards
   narad-sim mutants --refresh     # update the patches after a refactoring`,
 	}), bind(&tortureFlags{}, &cobra.Command{

@@ -33,6 +33,7 @@ type costFlags struct {
 
 	settings []scenario.Setting // of --vary; with --costs alone, the zero value
 	passed   []string           // the flags that the other build gets too
+	judged   classes            // of this build
 }
 
 func (f *costFlags) register(set *pflag.FlagSet) {
@@ -106,6 +107,7 @@ func (f *runFlags) compareCosts() int {
 	}
 
 	v := verdict{what: english.Plural(c.Seeds*len(c.Columns), "run", ""), took: time.Since(start)}
+	v.classes = f.judged
 	for _, column := range c.Columns {
 		with := ""
 		if len(c.Columns) > 1 {
@@ -176,9 +178,10 @@ func (f *runFlags) measure(ctx context.Context) (*cost.Comparison, error) {
 				return false
 			}
 			r.Measures = true
-			workload.Run(workload.Playing(r))
+			result := workload.Run(workload.Playing(r))
 			mu.Lock()
 			defer mu.Unlock()
+			f.judged.add(result.Allowed, result.Err)
 			done++
 			bar.set(done, "measuring")
 			return true

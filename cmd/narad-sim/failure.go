@@ -83,7 +83,7 @@ func (f *failureFlags) check(single bool) error {
 // loadCase returns the case selected by --seed or --plan.
 func (f *flags) loadCase() (campaign.Case, error) {
 	if f.failure.plan == "" {
-		o := workload.Options{Seed: f.seed, Profile: f.campaign.Profile}
+		o := workload.Options{Seed: f.seed, Profile: f.campaign.Profile, Allow: allowed}
 		return campaign.NewCase(o, workload.Result{}), nil
 	}
 	b, err := textfile.ReadFile(f.failure.plan, maxRecordBytes)
@@ -95,6 +95,9 @@ func (f *flags) loadCase() (campaign.Case, error) {
 	}
 	c, err := campaign.ReadCase(bytes.NewReader(b))
 	if err == nil {
+		if len(allowed) > 0 {
+			c.Allow = allowed
+		}
 		err = c.CheckPlan()
 	}
 	if err != nil {
@@ -151,6 +154,7 @@ func single(f flags) int {
 		v.what = fmt.Sprintf("%s until %v", v.what, a.until)
 		r.Err = nil // --until is implemented as the run's time limit
 	}
+	v.classes.add(r.Allowed, r.Err)
 	if r.Err == nil {
 		fmt.Print(r.Promises)
 		v.failIfUndecided(r)

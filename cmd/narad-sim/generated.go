@@ -22,8 +22,9 @@ func generated(f flags) int {
 	}
 	tuneGC(1)
 	text, seed := f.campaign.Profile.Scenario(f.seed), f.seed
-	r := workload.Run(workload.Options{Profile: f.campaign.Profile, Seed: seed})
+	r := workload.Run(workload.Options{Profile: f.campaign.Profile, Seed: seed, Allow: allowed})
 	v := verdict{what: fmt.Sprint("seed ", seed)}
+	v.classes.add(r.Allowed, r.Err)
 	if r.Err != nil {
 		text, seed = shrinkScenario(text, r, a)
 		text = fmt.Sprintf("# Fails with --seed %d: %s\n%s", seed, campaign.Fingerprint(r.Err), text)
@@ -37,6 +38,7 @@ func generated(f flags) int {
 	if err != nil {
 		return cannotRun(err)
 	}
+	s.Allow = allowed
 	if err := os.WriteFile(run.file, []byte(text), 0o644); err != nil {
 		return cannotRun(err)
 	}
@@ -65,7 +67,7 @@ func shrinkScenario(text string, r workload.Result, a failureFlags) (_ string, s
 	defer cancel()
 	bar, runs := newProgress(a.runs, "runs"), 0
 	defer bar.clear()
-	return campaign.ShrinkScenario(ctx, text, r.Seed, r.Err, func(steps int) {
+	return campaign.ShrinkScenario(ctx, text, r.Seed, r.Err, allowed, func(steps int) {
 		if runs++; runs >= a.runs {
 			cancel()
 		}

@@ -4,6 +4,7 @@
 //	narad-sim             run the node profile and a sample of the others, on all cores
 //	narad-sim --seed 42   replay one seed with its event log
 //	narad-sim --mutant M  plant a known bug, then find, shrink and explain it
+//	narad-sim --allow R   judge a changed engine: count the violations of R, and go on
 //	narad-sim run FILE    play a scenario file, or a directory of them
 //	narad-sim points      list the points at which a scenario can aim a fault
 //	narad-sim check       test a running deployment, or judge a recorded history
@@ -94,8 +95,7 @@ func (f *flags) register(set *pflag.FlagSet) {
 	set.StringVar(&f.out, "out", "",
 		"`directory` for the stories and reports of failures, and for a shard's results "+
 			`(default "failures", or "shards" with --shard; none with --json or --hashes)`)
-	set.StringSliceVar(&f.campaign.Mute, "mute", nil,
-		"ignore the violations of the `checks` whose names begin like this, such as check/durable")
+	registerAllow(set)
 	set.Uint64Var(&f.seed, "seed", 0, "replay a single seed with its event log")
 	set.BoolVar(&f.quiet, "quiet", false, "with --seed: omit the event log")
 	f.failure.register(set)
@@ -126,6 +126,10 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 			f.goals = goalsIgnore
 		}
 	}
+	// The goals are situations of today's design, which another need not have.
+	if f.campaign.Allow = allowed; len(allowed) > 0 && f.goals == goalsAuto {
+		f.goals = goalsIgnore
+	}
 	switch {
 	case f.out != "":
 	case f.shard.Of > 0:
@@ -142,10 +146,8 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 		return errors.New("--shard cannot be combined with --seed, --plan, --resume or --hashes")
 	case f.shard.Of > f.campaign.Seeds:
 		return fmt.Errorf("%d seeds cannot fill %d shards", f.campaign.Seeds, f.shard.Of)
-	case (f.single || f.hunt) && (set.Changed("out") || set.Changed("mute")):
-		return errors.New("--out and --mute are for a campaign, not for --seed, --plan or --mutant")
-	case set.Changed("mute") && (f.resume != "" || f.shard.Of > 0):
-		return errors.New("--mute cannot be combined with --resume or --shard")
+	case (f.single || f.hunt) && set.Changed("out"):
+		return errors.New("--out is for a campaign, not for --seed, --plan or --mutant")
 	case f.campaign.Seeds < 1 || f.campaign.Workers < 0:
 		return errors.New("--seeds must be at least 1, and --workers must not be negative")
 	case f.goals != goalsAuto && f.goals != goalsRequire && f.goals != goalsIgnore:
@@ -182,6 +184,7 @@ func replay(f flags, c campaign.Case) int {
 	fmt.Fprintf(out, "\nseed %d, hash %016x, %v simulated in %v, %d steps\n",
 		r.Seed, r.Hash, r.Simulated.Round(time.Millisecond), r.Real.Round(time.Millisecond), r.Stats.Steps)
 	v := verdict{what: fmt.Sprintf("seed %d", r.Seed), took: r.Real}
+	v.classes.add(r.Allowed, r.Err)
 	if r.Err != nil {
 		v.fail(f.replayLine()+" -explain", r.Err.Error())
 	} else {

@@ -29,7 +29,7 @@ const mutantSeeds = 1000
 type mutantFlags struct {
 	seeds                     int
 	first                     uint64
-	only, by, part, mute      string
+	only, by, part            string
 	undetected, refresh, list bool
 	json, tables              bool
 
@@ -42,8 +42,7 @@ func (f *mutantFlags) register(set *pflag.FlagSet) {
 	set.StringVar(&f.only, "only", "", "select the mutants whose name contains `text`")
 	set.StringVar(&f.by, "by", "", "select the mutants that this `tier` catches: sim or test")
 	set.StringVar(&f.part, "part", "", "select shard `k/n`: every n-th mutant, starting at index k")
-	set.StringVar(&f.mute, "mute", "",
-		"ignore the violations of the `checks` whose names begin like this, with commas between them")
+	registerAllow(set)
 	set.BoolVar(&f.undetected, "undetected", false,
 		"select the mutants that no check catches yet, instead of the others")
 	set.BoolVar(&f.refresh, "refresh", false, "adapt stale patches to moved and renamed code, then exit")
@@ -182,7 +181,7 @@ func mutantVerdict(outcomes []mutants.Outcome, all int) verdict {
 			caught++
 			continue
 		}
-		v.fail("go run ./cmd/narad-sim mutants -only "+o.Name, o.Name+" survived")
+		v.fail(command("mutants -only "+o.Name), o.Name+" survived")
 	}
 	v.what = fmt.Sprintf("%d of %s caught", caught, english.Plural(all, "mutant", ""))
 	return v
@@ -237,7 +236,7 @@ func (f *mutantFlags) runAll(
 	}
 	for i, m := range all {
 		fmt.Fprintf(os.Stderr, "%d/%d %s … ", i+1, len(all), m.Name)
-		o, err := m.Hunt(root, f.seeds, f.first, "-mute="+f.mute)
+		o, err := m.Hunt(root, f.seeds, f.first, strings.Fields(allowArgs())...)
 		if err == nil && o.Caught && ctx.Err() == nil {
 			err = unpatched.passes(m, o)
 			o.Caught = err == nil
@@ -296,7 +295,7 @@ func (c *control) passes(m mutants.Mutant, o mutants.Outcome) error {
 
 func (c *control) seedPasses(m mutants.Mutant, seed uint64) error {
 	profile := cmp.Or(workload.Profile(m.Profile), workload.NodeProfile)
-	if err := c.run(workload.Options{Seed: seed, Profile: profile}).Err; err != nil {
+	if err := c.run(workload.Options{Seed: seed, Profile: profile, Allow: allowed}).Err; err != nil {
 		return fmt.Errorf("seed %d of %s also fails without the patch: %w", seed, profile, err)
 	}
 	return nil

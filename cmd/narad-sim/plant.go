@@ -33,6 +33,7 @@ const mutantBudget = 30 * time.Second
 
 // command returns a command line that runs narad-sim on the same code as this binary.
 func command(args string) string {
+	args += allowArgs()
 	if planted != "" {
 		args += " -mutant " + planted
 	}
@@ -209,7 +210,9 @@ func hunt(f flags) int {
 
 	if len(s.Failures) == 0 {
 		fmt.Print(s.Total.Promises)
-		return missedVerdict(s, c).write(os.Stdout)
+		v := missedVerdict(s, c)
+		v.classes.add(s.Total.Allowed, nil)
+		return v.write(os.Stdout)
 	}
 
 	// The lowest seed does not depend on the number of workers.

@@ -18,6 +18,7 @@ import (
 	"narad/sim/campaign"
 	"narad/sim/check"
 	"narad/sim/history"
+	"narad/sim/model"
 	"narad/sim/workload"
 )
 
@@ -38,6 +39,7 @@ type results struct {
 	totals
 	Goals    map[string]int           `json:"goals"`
 	Promises map[string]history.Count `json:"promises"`
+	Allowed  model.Tally              `json:"allowed,omitempty"` // violations, by rule
 	Checks   []check.Count            `json:"checks,omitempty"`  // not in a merger
 	Waivers  []countedWaiver          `json:"waivers,omitempty"` // likewise
 }
@@ -49,6 +51,7 @@ type campaignID struct {
 	Profile workload.Profile `json:"profile"`
 	First   uint64           `json:"first"`
 	Seeds   int              `json:"seeds"`
+	Allow   string           `json:"allow,omitempty"`
 	Twice   bool             `json:"twice"`
 	Goals   bool             `json:"require_goals"`
 }
@@ -105,6 +108,7 @@ func resultsOf(id campaignID, s campaign.Summary) *results {
 		Failures: []failedSeed{}, // [] rather than null
 		totals:   totalsOf(s.Total),
 		Goals:    s.Total.Goals,
+		Allowed:  s.Total.Allowed,
 		Checks:   slices.Collect(s.Total.Checks.All()),
 		Waivers:  countedWaivers(s.Total),
 	}
@@ -211,6 +215,12 @@ func (r *results) verdict() verdict {
 		v.fail(group[0].Replay, shorten(group[0].Group, 80)+" in "+english.Plural(len(group), "seed", ""))
 	}
 	v.fail("", r.Problems...)
+	v.classes = classes{judged: true, allowed: r.Allowed, ended: len(r.Failures)}
+	for _, f := range r.Failures {
+		if f.Rule != "" {
+			v.classes.broken.Add(model.Tally{f.Rule: 1})
+		}
+	}
 	return v
 }
 

@@ -40,7 +40,7 @@ func openJournal(path string, c campaign.Campaign) (*journal, error) {
 
 	seeds, ours := strings.CutPrefix(string(text), head)
 	if !ours {
-		return nil, fmt.Errorf("%s was written with a different binary, --profile or --twice; remove it to start over",
+		return nil, fmt.Errorf("%s was written with a different binary, --profile, --twice or --allow; remove it to start over",
 			path)
 	}
 	seeds = seeds[:strings.LastIndexByte(seeds, '\n')+1] // the last line may be torn
@@ -64,7 +64,7 @@ func openJournal(path string, c campaign.Campaign) (*journal, error) {
 // journalHead returns the first line of a journal: everything that decides what a seed does.
 func journalHead(c campaign.Campaign) (string, error) {
 	build, err := binaryHash()
-	return fmt.Sprintf("narad-sim %s profile=%s twice=%t\n", build, c.Profile, c.Twice), err
+	return fmt.Sprintf("narad-sim %s profile=%s twice=%t allow=%v\n", build, c.Profile, c.Twice, c.Allow), err
 }
 
 // binaryHash identifies the running binary.

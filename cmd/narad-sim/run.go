@@ -108,6 +108,7 @@ func (f *runFlags) register(set *pflag.FlagSet) {
 	set.BoolVar(&f.explain, "explain", false, "say why messages came back or did not come, and why requests failed")
 	set.BoolVar(&f.checks, "checks", false, "count the promises that were judged, and list the checks that ran")
 	f.costFlags.register(set)
+	registerAllow(set)
 	set.StringVar(&f.mutantName, "mutant", "", "plant the bug `name` first")
 }
 
@@ -214,6 +215,9 @@ func (f *runFlags) parse() (*scenario.Scenario, error) {
 		return nil, err
 	}
 	s, err := scenario.ParseWith(f.file, string(text), f.setting)
+	if err == nil {
+		s.Allow = allowed
+	}
 	return s, f.withSetting(err)
 }
 
@@ -257,6 +261,7 @@ func (f *runFlags) explore(out io.Writer, s *scenario.Scenario) (v verdict, err 
 	bar := newProgress(seeds, "seeds")
 	var mu sync.Mutex
 	var total workload.Result
+	var judged classes
 	done := 0
 	t, err := s.Explore(f.first, seeds, func(r *scenario.Run) bool {
 		if ctx.Err() != nil {
@@ -267,6 +272,7 @@ func (f *runFlags) explore(out io.Writer, s *scenario.Scenario) (v verdict, err 
 		defer mu.Unlock()
 		total.Promises.Add(result.Promises)
 		total.Checks.Add(result.Checks)
+		judged.add(result.Allowed, result.Err)
 		if r.Struck == "" {
 			done++
 			bar.set(done, "playing")
@@ -278,7 +284,7 @@ func (f *runFlags) explore(out io.Writer, s *scenario.Scenario) (v verdict, err 
 		return v, err
 	}
 
-	v = verdict{what: english.Plural(len(t.Runs), "run", ""), interrupted: ctx.Err() != nil}
+	v = verdict{what: english.Plural(len(t.Runs), "run", ""), interrupted: ctx.Err() != nil, classes: judged}
 	t.Write(out, func(r *scenario.Run) string {
 		if f.explain && r.Err == nil {
 			return f.replayLine(r) + "\n" + causesText(report.Causes(r))
@@ -325,6 +331,7 @@ func (f *runFlags) replay(out io.Writer, s *scenario.Scenario) (v verdict, err e
 		fmt.Fprintf(out, "%s\n\n", causesText(recording.Causes))
 	}
 	v.what = fmt.Sprint("seed ", f.seed)
+	v.classes.add(recording.Result.Allowed, r.Err)
 	for _, failure := range r.Failures() {
 		fmt.Fprintf(out, "%s: %s\n", failure.Kind, failure.Detail)
 		v.fail("", failure.Kind)
@@ -369,5 +376,5 @@ func (f *runFlags) replayLine(r *scenario.Run) string {
 	if planted != "" || strings.Contains(filepath.ToSlash(os.Args[0]), "/go-build") {
 		return command(args)
 	}
-	return report.ShellQuote(os.Args[0]) + " " + args
+	return report.ShellQuote(os.Args[0]) + " " + args + allowArgs()
 }

@@ -194,6 +194,7 @@ func mergeShards(shards map[int]*results) *results {
 		all.Failures = append(all.Failures, s.Failures...)
 		all.Problems = append(all.Problems, s.Problems...)
 		all.totals.add(s.totals)
+		all.Allowed.Add(s.Allowed)
 		promises.Add(s.tally())
 		for goal, count := range s.Goals { // order-free: sums
 			all.Goals[goal] += count

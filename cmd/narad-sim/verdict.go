@@ -35,10 +35,12 @@ type verdict struct {
 	next        string   // the command that explains the first failure
 	interrupted bool
 	missed      bool // a planted bug was expected to cause a failure
+	classes     classes
 }
 
 // write prints the verdict and returns the exit status.
 func (v verdict) write(to io.Writer) int {
+	v.classes.write(to)
 	took := v.took.Round(100 * time.Millisecond)
 	switch {
 	case len(v.failures) > 0:

@@ -35,7 +35,9 @@ func TestCampaignVerdict(t *testing.T) {
 	}
 	s.Failures = []workload.Result{failed(99, "INV-02"), failed(7, "INV-07"), failed(13, "INV-02")}
 	text, code = render(resultsOf(campaignID{}, s).verdict())
-	require.Equal(t, "FAIL  300 seeds in 11.2s: INV-02 (check/x) in 2 seeds, INV-07 (check/x) in 1 seed\n"+
+	require.Equal(t, "promise     BROKEN: INV-02; INV-07\n"+
+		"durability  not judged after the failure\ndesign      not judged after the failure\n"+
+		"FAIL  300 seeds in 11.2s: INV-02 (check/x) in 2 seeds, INV-07 (check/x) in 1 seed\n"+
 		"next  go run ./cmd/narad-sim -seed 13 -explain\n", text)
 	require.Equal(t, exitFailed, code)
 

@@ -9,6 +9,7 @@ import (
 
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/model"
 	"narad/sim/workload"
 )
 
@@ -20,7 +21,7 @@ type Campaign struct {
 	Workers int    // seeds to run in parallel; default: GOMAXPROCS
 	// Budget is the real time after which no seed is started, except the first. 0 is no limit.
 	Budget time.Duration
-	Mute   []string // see [workload.Options]
+	Allow  model.Allowance // see [workload.Options]
 	// Sample adds a few seeds of every other profile.
 	Sample   bool
 	Twice    bool            // run every seed twice and compare the trace hashes
@@ -70,7 +71,7 @@ type Summary struct {
 
 // Options returns the options with which the campaign runs a seed.
 func (c Campaign) Options(p workload.Profile, seed uint64) workload.Options {
-	return workload.Options{Profile: p, Seed: seed, Mute: c.Mute}
+	return workload.Options{Profile: p, Seed: seed, Allow: c.Allow}
 }
 
 func (c Campaign) isOutOfTime() bool { return !c.deadline.IsZero() && time.Now().After(c.deadline) }
@@ -336,6 +337,7 @@ func sum(t *workload.Result, r workload.Result) {
 		t.Stats.Faults[f] += n
 	}
 	t.Checks.Add(r.Checks)
+	t.Allowed.Add(r.Allowed)
 	t.Promises.Add(r.Promises)
 	t.Corrupt += r.Corrupt
 	t.Tried += r.Tried

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 
+	"narad/sim/model"
 	"narad/sim/workload"
 )
 
@@ -27,6 +28,7 @@ type Case struct {
 	Profile     workload.Profile `json:"profile"`
 	Seed        uint64           `json:"seed"`             // also determines the scheduling policy
 	Limits      *workload.Limits `json:"limits,omitempty"` // nil: none
+	Allow       model.Allowance  `json:"allow,omitempty"`
 	Fingerprint string           `json:"fingerprint"`
 	Error       string           `json:"error"`
 	Commit      string           `json:"commit,omitempty"` // git commit on which it failed
@@ -43,6 +45,7 @@ func NewCase(o workload.Options, r workload.Result) Case {
 		Profile: o.Profile,
 		Seed:    o.Seed,
 		Limits:  o.Limits,
+		Allow:   o.Allow,
 		Choices: o.Choices,
 	}
 	if r.Choices != nil {
@@ -64,7 +67,9 @@ func (c *Case) setResult(r workload.Result) {
 
 // Options returns the options that replay the case.
 func (c *Case) Options() workload.Options {
-	return workload.Options{Seed: c.Seed, Profile: c.Profile, Choices: c.Choices, Limits: c.Limits}
+	return workload.Options{
+		Seed: c.Seed, Profile: c.Profile, Choices: c.Choices, Limits: c.Limits, Allow: c.Allow,
+	}
 }
 
 // CheckPlan returns an error if the case now draws other settings than it was saved with. It cannot

@@ -33,6 +33,7 @@ type Cause struct {
 
 	// Only a violation has these; see [model.Violation].
 	Rule    string        `json:"rule,omitempty"`
+	Class   model.Class   `json:"class,omitempty"`
 	Check   string        `json:"check,omitempty"`
 	Subject model.Subject `json:"subject,omitzero"`
 }
@@ -41,7 +42,8 @@ type Cause struct {
 func CauseOf(err error) Cause {
 	if v, ok := errors.AsType[*model.Violation](err); ok {
 		group := v.Invariant + " (" + v.Check + ")"
-		return Cause{Violation, group, v.Invariant, v.Check, v.Subject}
+		class, _ := model.ClassOf(v.Invariant)
+		return Cause{Violation, group, v.Invariant, class, v.Check, v.Subject}
 	}
 	if v, ok := errors.AsType[invariant.Violation](err); ok {
 		return Cause{Kind: Assertion, Group: v.Error()}

@@ -1,11 +1,15 @@
 package check
 
+import "narad/internal/base"
+
 // checkers are the checks of one node. Each has a file, a type and its own state, and shares only
 // what [Node] knows of the machine and its partitions. Node.see passes them the events.
 type checkers struct {
 	cadence    *cadenceChecker
 	window     *windowChecker
 	acks       *ackChecker
+	slots      *slotChecker
+	recovery   *recoveryChecker
 	durable    *durableChecker
 	names      *nameChecker
 	expected   *expectedChecker
@@ -34,6 +38,8 @@ func newCheckers(n *Node) checkers {
 		cadence:    &cadenceChecker{Node: n},
 		window:     &windowChecker{Node: n},
 		acks:       &ackChecker{Node: n},
+		slots:      &slotChecker{Node: n, torn: map[base.Key]bool{}},
+		recovery:   &recoveryChecker{Node: n, seen: map[exposure]int{}},
 		durable:    &durableChecker{Node: n, newBounds: map[string]bool{}},
 		names:      &nameChecker{Node: n, removals: map[string]removal{}},
 		expected:   &expectedChecker{Node: n},

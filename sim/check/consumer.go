@@ -94,16 +94,20 @@ func (ck *ackChecker) see(v committer.Event) {
 	switch v := v.(type) {
 	case committer.Primed:
 		ck.primed(ck.partOf(v.Key), v)
+		ck.checkFiles(v.Key, v)
 	case committer.WindowWritten:
 		ck.windowWritten(ck.partOf(v.Key), v)
+		ck.checkFiles(v.Key, v)
 	case committer.WrittenOut:
 		ck.writtenOut(ck.partOf(v.Key), v)
+		ck.checkFiles(v.Key, v)
 	case committer.OffsetFileWritten:
 		p := ck.partOf(v.Key)
 		if p != nil && v.Err != nil {
 			p.failedAt = ck.now()
 		}
 		ck.offsetFileWritten(p, v)
+		ck.checkFiles(v.Key, v)
 	case committer.TickDone:
 		ck.tickDone(v)
 	case committer.TickLate:
@@ -118,6 +122,20 @@ func (ck *ackChecker) see(v committer.Event) {
 	case committer.Forgotten:
 		ck.forgotten(engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition})
 	}
+}
+
+// checkFiles compares a partition's files with an event that the model has seen. If they are not
+// as today's design has them, the graver finding is that acks are at risk, so that comes first.
+func (ck *ackChecker) checkFiles(k base.Key, v committer.Event) {
+	p := ck.partOf(k)
+	if p == nil {
+		return
+	}
+	departure := ck.slots.check(p, v)
+	if departure != nil || ck.MayDiffer {
+		ck.failPart(p, ck.recovery.claimed(p, v))
+	}
+	ck.failPart(p, departure)
 }
 
 func (n *Node) partOf(k base.Key) *partition {
@@ -145,7 +163,7 @@ func (ck *ackChecker) primed(p *partition, v committer.Primed) {
 
 func (ck *ackChecker) windowWritten(p *partition, v committer.WindowWritten) {
 	ck.checked[slotCheck]++
-	ck.window.writesState(v)
+	isCurrent := ck.window.writesState(v)
 	if !p.slots.primed {
 		ck.failPart(p, model.Violate("INV-12",
 			"slot %d was written before the file was primed (COM-23)", v.Slot))
@@ -158,12 +176,15 @@ func (ck *ackChecker) windowWritten(p *partition, v committer.WindowWritten) {
 		p.windowFailed(v.Err)
 		return
 	}
+	p.slots.window = v.Slot
+	if !isCurrent {
+		return // only the times of the ticks say what must survive
+	}
 	p.slots.failures.wrote(p.model.Taken())
-	if v.Stored != v.Ahead {
+	if v.Stored < v.Ahead {
 		ck.Goal("S-23")
 		p.model.Truncate(v.Stored) // INV-13: the lowest offsets are kept
 	}
-	p.slots.window = v.Slot
 	p.model.WroteWindow()
 	p.slots.intact = p.model.Cached
 }
@@ -231,7 +252,7 @@ func (ck *ackChecker) tickDone(v committer.TickDone) {
 		due := max(t.lastStart+int64(ck.tick), t.lastEnd)
 		late, paused := time.Duration(start-due), ck.pausedUntil >= env.Instant(t.lastStart)
 		if late > ck.slack() && !ck.Waive(LateTick, Paused.If(paused)) {
-			ck.fail(model.Violate("INV-08", "a tick began %v after it was due", late))
+			ck.fail(model.Violate("COM-02", "a tick began %v after it was due", late))
 		}
 	}
 	t.seen = true

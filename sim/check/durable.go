@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"hash/fnv"
 	"io/fs"
 	"path"
@@ -22,14 +21,13 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/segment"
-	"narad/sim/disk"
 	"narad/sim/model"
 	"narad/wal"
 )
 
 // This file checks that whatever an event reports as durable would survive a power loss at that
-// very instant. It covers the WAL (INV-03), partition logs (INV-04), consumer state (INV-12,
-// INV-14), topics (INV-25) and graceful stops (INV-10).
+// very instant. It covers the WAL (INV-03), partition logs (INV-04), topics (INV-25) and graceful
+// stops (INV-10). recovery.go does the same for consumer state.
 //
 // A real crash exposes a missing sync only if it strikes at just the right moment. So these checks
 // do not wait for one. They ask the simulated disk, which knows which contents, sizes and directory
@@ -58,11 +56,6 @@ const (
 	topicsPath   = dataDir + "/topics"
 	walSuffix    = ".wal"
 	logSuffix    = ".log"
-	aheadSlot    = 4096 // size of a slot in consumer.ahead
-	aheadHeader  = 44   // size of the slot header
-	aheadSeq     = 16   // offset of the sequence number, u64 little-endian
-	aheadLength  = 36   // offset of the payload length, u32 little-endian
-	aheadSum     = 40   // offset of the CRC-32C of all other bytes, u32 little-endian
 	wholeFile    = -1
 	journalFile  = metaPath + "/topics.journal"
 	snapshotFile = metaPath + "/topics.snapshot"
@@ -75,8 +68,7 @@ type walTail struct {
 	// failed is the last segment whose removal failed. It is below the checkpoint, so it may safely
 	// reappear.
 	failed  uint64
-	torn    map[base.Key]bool // partitions whose last window write, or a sync of it, failed
-	latched bool              // a WAL write or sync failed in this run (WAL-11)
+	latched bool // a WAL write or sync failed in this run (WAL-11)
 	logs    map[*partition]logTail
 	named   newName
 	// failedRoll names the last segment that could not be created. A file without records may be
@@ -93,6 +85,7 @@ type newName struct {
 
 // Named records that the running task has created a file, or renamed one, at the given path.
 func (n *Node) Named(file string) {
+	n.recovery.changed(file, "after a rename or a creation")
 	n.names.checkNamed(file)
 	if path.Base(file) == segment.BoundsFile {
 		n.durable.newBounds[path.Dir(file)] = true
@@ -119,7 +112,7 @@ func (n *Node) SyncsDir(dir string) {
 	}
 	n.durable.tail.named = newName{}
 	if task := n.World.Current(); task.ID() != named.task {
-		n.fail(model.Violate("INV-03",
+		n.fail(model.Violate("WAL-11",
 			"task %q syncs the WAL's directory before the creator of %s does, who would not learn of a failure",
 			task.Name(), path.Base(named.path)))
 	}
@@ -144,8 +137,6 @@ func (ck *durableChecker) see(v engine.Event) {
 		if p := ck.cycle.all[incKey{v.Key, v.Incarnation}]; p != nil && !p.gone && ck.parts[v.Key] == p {
 			ck.durableLog(p, v.Event)
 		}
-	case event.Consumer:
-		ck.durableConsumer(v.Event)
 	case dispatch.Checkpointed:
 		ck.cachedCheckpoint(v.Seq)
 	case dispatch.DispatchFailed:
@@ -156,7 +147,7 @@ func (ck *durableChecker) see(v engine.Event) {
 		ck.checkReopened(v.Key, v.Err, func(t *logTail) *bool { return &t.refusedRound })
 	case event.Opened:
 		for _, name := range []string{topicsPath, ingressPath} {
-			ck.survives("INV-02", "engine opened", name, 0, 0)
+			ck.survives("INV-03", "engine opened", name, 0, 0)
 		}
 		ck.staysGone("INV-10", "engine opened and removed the clean-shutdown marker", dataDir+"/clean")
 		ck.durableMetastore("engine opened")
@@ -208,11 +199,17 @@ func (ck *durableChecker) seeCoarse(v engine.Event) {
 // survives checks that a power loss could lose neither bytes [from, to) of a file nor a directory
 // entry on its path. to may be wholeFile. invariant and what are for the message of the violation.
 func (ck *durableChecker) survives(invariant, what, path string, from, to int64) {
+	ck.fail(ck.atRisk(invariant, what, path, from, to))
+}
+
+// atRisk returns the violation that survives reports, or nil.
+func (ck *durableChecker) atRisk(invariant, what, path string, from, to int64) error {
 	ck.checked[durableCheck]++
 	if lost := ck.Machine.Disk().AtRisk(path, from, to); lost != "" {
-		ck.fail(model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s",
-			what, model.File(path), lost))
+		return model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s",
+			what, model.File(path), lost)
 	}
+	return nil
 }
 
 // staysGone checks that a power loss could not resurrect a removed file.
@@ -262,19 +259,18 @@ func (n *Node) newest(dir, suffix string, upTo uint64) (path string, size int64)
 func (ck *durableChecker) durableWAL(v wal.Event) {
 	switch v := v.(type) {
 	case wal.Recovered:
-		ck.tail.torn = map[base.Key]bool{}
 		ck.tail.logs = map[*partition]logTail{}
 		ck.tail.latched = false
 		ck.tail.file, ck.tail.end = ck.newest(ingressPath, walSuffix, v.Next)
 		ck.survives("INV-03", "WAL opened", ck.tail.file, ck.frameAt(v.Checkpoint), wholeFile)
-		ck.survives("INV-03", "WAL opened", pointPath, 0, wholeFile)
+		ck.survives("WAL-17", "WAL opened", pointPath, 0, wholeFile)
 		ck.leftovers.checkWALTidy()
 	case wal.TailCut:
 		ck.leftovers.checkCut(v)
 	case wal.SegmentRolled:
 		ck.tail.file = walPath(v.First)
 		ck.tail.end = 0
-		ck.survives("INV-03", "WAL segment created", ck.tail.file, 0, 0)
+		ck.survives("INV-38", "WAL segment created", ck.tail.file, 0, 0)
 	case wal.Failed:
 		ck.tail.latched = true
 	case wal.RollFailed:
@@ -283,8 +279,8 @@ func (ck *durableChecker) durableWAL(v wal.Event) {
 		ck.tail.named = newName{} // its creator knows that it must not use a file that was left
 	case wal.BatchSynced:
 		if v.Err == nil && ck.tail.latched {
-			ck.fail(model.Violate("INV-03",
-				"records %d to %d were reported durable after the WAL had failed (WAL-11)",
+			ck.fail(model.Violate("WAL-11",
+				"records %d to %d were reported durable after the WAL had failed",
 				v.First, v.Next-1))
 		}
 		// A write that runs out of space is either rolled back or followed by Failed.
@@ -304,7 +300,7 @@ func (ck *durableChecker) durableWAL(v wal.Event) {
 		if v.Err != nil {
 			ck.tail.failed = v.First
 		} else if v.First != ck.tail.failed {
-			ck.staysGone("INV-03", "WAL segment removed", walPath(v.First))
+			ck.staysGone("INV-38", "WAL segment removed", walPath(v.First))
 		}
 	}
 }
@@ -329,7 +325,7 @@ func (ck *durableChecker) durableCheckpoint(seq uint64) {
 func (ck *durableChecker) cachedCheckpoint(seq uint64) {
 	var b [8]byte
 	if ck.peek(pointPath, 0, b[:]) == len(b) && binary.BigEndian.Uint64(b[:]) < seq {
-		ck.fail(model.Violate("INV-03", "checkpoint %d was reported stored, but the file holds %d",
+		ck.fail(model.Violate("WAL-17", "checkpoint %d was reported stored, but the file holds %d",
 			seq, binary.BigEndian.Uint64(b[:])))
 	}
 }
@@ -374,7 +370,7 @@ func (ck *durableChecker) durableLog(p *partition, v segment.Event) {
 		ck.checkSealed(p, tail)
 		tail.end = 0
 		p.logFile = fmt.Sprintf("%s/%020d%s", p.directory(), v.Base, logSuffix)
-		ck.survives("INV-04", "segment created", p.logFile, 0, 0)
+		ck.survives("INV-38", "segment created", p.logFile, 0, 0)
 	case segment.Committed:
 		tail.end += v.Bytes
 		ck.failPart(p, ck.stampsRise(p, tail.stamp, v))
@@ -408,9 +404,9 @@ func (ck *durableChecker) checkSealed(p *partition, tail logTail) {
 		return
 	}
 	if ck.peek(p.logFile, tail.end, make([]byte, 1)) > 0 {
-		ck.failPart(p, model.Violate("INV-04", "%s was sealed with bytes after its last frame", p.logFile))
+		ck.failPart(p, model.Violate("INV-32", "%s was sealed with bytes after its last frame", p.logFile))
 	}
-	ck.staysCut("INV-04", "segment sealed", p.logFile)
+	ck.staysCut("INV-32", "segment sealed", p.logFile)
 }
 
 // afterFailedCommit checks that a log either rejects further commits or has rolled back to its
@@ -472,6 +468,7 @@ func (ck *durableChecker) stampsRise(p *partition, before int64, v segment.Commi
 // Unlinked checks that the log's new start offset is durable before a segment file is removed.
 // Otherwise a crash would leave a log whose oldest file is missing (RET-04).
 func (n *Node) Unlinked(file string) {
+	n.recovery.changed(file, "after a removal")
 	n.ledger.runUnlinked(file)
 	n.names.checkRemovalOrder(file)
 	name := path.Base(file)
@@ -488,8 +485,8 @@ func (n *Node) Unlinked(file string) {
 
 	// After a failed sync, the disk may still have an earlier bounds file.
 	if n.durable.newBounds[dir] {
-		n.failPart(p, model.Violate("INV-29",
-			"%s was removed before the name of a new bounds file was synced (RET-04)", name))
+		n.failPart(p, model.Violate("RET-04",
+			"%s was removed before the name of a new bounds file was synced", name))
 	}
 
 	// The bounds file has two cells, and the later start offset counts.
@@ -502,8 +499,8 @@ func (n *Node) Unlinked(file string) {
 		}
 	}
 	if there && found && oldest <= int64(base) {
-		n.failPart(p, model.Violate("INV-29",
-			"%s was removed while the log's durable start is still offset %d (RET-04)", name, model.Offset(oldest)))
+		n.failPart(p, model.Violate("RET-04",
+			"%s was removed while the log's durable start is still offset %d", name, model.Offset(oldest)))
 	}
 }
 
@@ -525,101 +522,11 @@ func partitionAt(dir string) (key engine.Key, ok bool) {
 	return key, ok && path.Dir(topic) == topicsPath
 }
 
-// durableConsumer checks the consumer state guarantees COM-15, COM-23 and COM-29.
-func (ck *durableChecker) durableConsumer(v committer.Event) {
-	switch v := v.(type) {
-	case committer.WindowWritten:
-		if ck.tail.torn == nil { // no log has been opened in this run yet
-			ck.tail.torn = map[base.Key]bool{}
-		}
-		if v.Err == nil || failedAt(v.Err, "write") {
-			ck.tail.torn[v.Key] = v.Err != nil
-		}
-		if p := ck.partOf(v.Key); v.Err == nil && p != nil {
-			ck.holdsRecord(p, "window written", v.Slot, v.Sequence)
-		}
-	case committer.Primed:
-		if v.Err == nil {
-			delete(ck.tail.torn, v.Key)
-		}
-		if p := ck.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
-			ck.durableSlot(p, "partition primed", v.Anchor)
-		}
-	case committer.WrittenOut:
-		switch {
-		case v.Err == nil && ck.tail.torn[v.Key]:
-			ck.fail(model.Violate("INV-12",
-				"%v was written out although the last write or sync of its window had failed (COM-16)", v.Key))
-		case failedAt(v.Err, "sync") && ck.tail.torn != nil:
-			ck.tail.torn[v.Key] = true
-		}
-		if p := ck.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
-			ck.holdsRecord(p, "window written out", v.Slot, v.Sequence)
-			ck.durableSlot(p, "window written out", v.Slot)
-		}
-	case committer.OffsetFileWritten:
-		if p := ck.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
-			if v.Durable {
-				ck.survives("INV-14", "consumer.offset updated",
-					p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
-			}
-			ck.holdsFrontier(p, v.Frontier)
-		}
-	}
-}
-
 // failedAt reports whether err comes from the file operation op. An operation that was never
 // attempted changes nothing.
 func failedAt(err error, op string) bool {
 	var failed *fs.PathError
 	return errors.As(err, &failed) && failed.Op == op
-}
-
-// holdsRecord checks that the visible contents of a slot are the complete record that the event
-// describes.
-func (ck *durableChecker) holdsRecord(p *partition, what string, slot int, sequence uint64) {
-	var b [aheadSlot]byte
-	held := ck.peek(p.directory()+"/"+committer.AheadFile, int64(slot)*aheadSlot, b[:])
-	if held == 0 || ck.waiveFileChecks(p) {
-		return // the directory was moved meanwhile
-	}
-	end := aheadHeader + int64(binary.LittleEndian.Uint32(b[aheadLength:]))
-	sum := func() uint32 {
-		table := crc32.MakeTable(crc32.Castagnoli)
-		return crc32.Update(crc32.Checksum(b[:aheadSum], table), table, b[aheadHeader:end])
-	}
-	has := binary.LittleEndian.Uint64(b[aheadSeq:])
-	intact := end <= aheadSlot && binary.LittleEndian.Uint32(b[aheadSum:]) == sum()
-	if has != sequence || !intact {
-		ck.failPart(p, model.Violate("INV-12",
-			"%s with sequence number %d, but slot %d is incomplete or stale: it has %d",
-			what, sequence, slot, has))
-	}
-}
-
-// holdsFrontier checks that consumer.offset holds the frontier that was written.
-func (ck *durableChecker) holdsFrontier(p *partition, frontier int64) {
-	var b [8]byte
-	held := ck.peek(p.directory()+"/"+committer.OffsetFile, 0, b[:])
-	has := int64(binary.BigEndian.Uint64(b[:]))
-	if held > 0 && has != frontier && !ck.waiveFileChecks(p) {
-		ck.failPart(p, model.Violate("INV-14",
-			"%d was written to consumer.offset, but the file holds %d", frontier, has))
-	}
-}
-
-// durableSlot checks that a slot's record is durable. For slot -1 it checks only the file's
-// directory entry.
-func (ck *durableChecker) durableSlot(p *partition, what string, slot int) {
-	path := p.directory() + "/" + committer.AheadFile
-	var header [aheadHeader]byte
-	from := int64(max(slot, 0)) * aheadSlot
-	if slot < 0 || ck.peek(path, from, header[:]) < len(header) {
-		ck.survives("INV-12", what, path, 0, 0)
-		return
-	}
-	payload := int64(binary.LittleEndian.Uint32(header[aheadLength:]))
-	ck.survives("INV-12", what, path, from, from+aheadHeader+payload)
 }
 
 // durableTopic checks that a power loss now could lose no part of a new topic: its directory, its
@@ -657,8 +564,8 @@ func (ck *durableChecker) durableAtStop() {
 			"%d files and directories are still open after the engine stopped", left))
 	}
 	for _, p := range ck.order {
-		if p.slots.levelled && !ck.waiveFileChecks(p) { // COM-31
-			ck.survives("INV-10", "engine stopped", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
+		if p.slots.levelled && !ck.waiveFileChecks(p) {
+			ck.survives("COM-31", "engine stopped", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
 		}
 		p.slots.levelled = false
 		if ck.parts[p.key] == p && !ck.waiveFileChecks(p) {
@@ -670,42 +577,24 @@ func (ck *durableChecker) durableAtStop() {
 			}
 		}
 	}
-	ck.survives("INV-10", "engine stopped", dataDir+"/clean", 0, wholeFile)
-	ck.survives("INV-10", "engine stopped", pointPath, 0, wholeFile)
+	ck.survives("INV-38", "engine stopped", dataDir+"/clean", 0, wholeFile)
+	ck.survives("WAL-17", "engine stopped", pointPath, 0, wholeFile)
 }
 
-// After a graceful stop, every partition's consumer state is read directly from disk, so that the
-// check does not depend on a later run opening it (COM-31, INV-10).
-
-// durablySettled checks that a partition's files hold its lease table's entire state, and that they
-// would survive a power loss. Without a lease table only the latter applies, because an earlier run
-// may have left the files in the page cache.
+// durablySettled checks after a graceful stop that a partition's acks would survive a power loss,
+// so that the check does not depend on a later run opening it (INV-10). Without a lease table,
+// those are the acks that an earlier run has left in the page cache.
 func (ck *durableChecker) durablySettled(p *partition) {
-	if file := p.directory() + "/" + committer.AheadFile; ck.expected.isThere(file) && !ck.inPredecessor(p) {
-		ck.survives("INV-10", "engine stopped", file, 0, wholeFile)
+	saved := p.model.Cached
+	_, open := p.model.Committed()
+	if open {
+		saved = p.model.Stopping()
 	}
-	committed, open := p.model.Committed()
-	nothingSettled := committed < 0 && p.model.Ahead() == 0
-	if !open || nothingSettled {
-		return
+	if (open || ck.serves(p)) && (saved.Committed >= 0 || len(saved.Ahead) > 0) {
+		ck.failPart(p, ck.recovery.survivesStop(p, saved))
 	}
-
-	root, err := disk.FS(ck.Machine.Disk().Clone()).OpenRoot(p.directory(), false)
-	if err != nil {
-		return // its topic's directory is being renamed
-	}
-	defer root.Close()
-	s, _, err := committer.Recover(root, p.identity(), p.model.HW)
-	if err != nil {
-		ck.failPart(p, errors.Join(model.Violate("INV-10",
-			"consumer state is unreadable after a graceful stop"), err))
-		return
-	}
-	onDisk := &model.Snapshot{Committed: s.Committed, Ahead: s.Ahead}
-	if missing, lost := p.model.Missing(p.model.Stopping(), onDisk); lost {
-		ck.failPart(p, model.Violate("INV-10",
-			"after a graceful stop, settled offset %d is missing from the files: their frontier is %d, the lease table's was %d",
-			model.Offset(missing), s.Committed, committed))
+	if file := p.directory() + "/" + committer.AheadFile; !ck.inPredecessor(p) {
+		ck.survives("COM-31", "engine stopped", file, 0, wholeFile)
 	}
 }
 

@@ -57,7 +57,7 @@ func TestCoarseClaimsNeedASync(t *testing.T) {
 		violates(t, rule, claim(func(*disk.Disk) {}))
 		require.NoError(t, claim((*disk.Disk).SyncAll))
 	}
-	notices(t, "INV-02", func(_ *sim.World, n *Node, _ func(...engine.Event)) {
+	notices(t, "INV-03", func(_ *sim.World, n *Node, _ func(...engine.Event)) {
 		makeDirs(n.Machine.Disk(), topicsPath)
 		n.ListenCoarse(false)(event.Opened{})
 	})

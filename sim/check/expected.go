@@ -111,7 +111,7 @@ func (ck *expectedChecker) written(describe func(string) (private.TopicView, err
 		}
 		if view.Partitions[key.Partition].Written && !p.model.IsWritten() {
 			committed, _ := p.model.Committed()
-			ck.failPart(p, model.Violate("INV-13",
+			ck.failPart(p, model.Violate("INV-11",
 				"the engine treats the files as complete (frontier %d, %d ahead), but the last window was not written in full",
 				committed, p.model.Ahead()))
 		}
@@ -140,7 +140,7 @@ func (ck *expectedChecker) placed(describe func(string) (private.TopicView, erro
 		}
 		rested := time.Duration(ck.now() - max(u.at, ck.cycle.tidiedAt))
 		if rested > tidyBackoff+ck.slack()+maxDrift(tidyBackoff) {
-			ck.fail(model.Violate("INV-31",
+			ck.fail(model.Violate("INV-41",
 				"at quiescence, the directory for %s is not in place after a purge, and there has been no retry for %v",
 				name, rested))
 		}

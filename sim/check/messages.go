@@ -244,7 +244,7 @@ func Batch(responses []*engine.Delivery, asked, fits int) error {
 		before, seen := last[d.Partition]
 		returns := seen && i > 1 && responses[i-1].Partition != d.Partition
 		if returns && responses[0].Partition != d.Partition && d.DeliveryCount == 0 {
-			return model.Violate("INV-28", "a batch returns to partition %d after partition %d",
+			return model.Violate("CON-28", "a batch returns to partition %d after partition %d",
 				d.Partition, responses[i-1].Partition)
 		}
 		if seen && d.Offset <= before && d.DeliveryCount == 0 {

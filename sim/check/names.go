@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 
+	"narad/committer"
 	"narad/engine/dispatch"
 	"narad/engine/ledger"
 	"narad/engine/topicdir"
@@ -18,7 +19,7 @@ import (
 )
 
 // This file checks that files are renamed and removed in an order that is safe at a power loss. For
-// example, a file's contents must be durable before it gets its final name (INV-02), and a removal
+// example, a file's contents must be durable before it gets its final name (INV-40), and a removal
 // must be durable before anything relies on it (INV-32).
 //
 // A missing sync between two such steps does harm only if power is lost between them, and even then
@@ -54,9 +55,27 @@ func (ck *nameChecker) checkNamed(file string) {
 	}
 	ck.checked[durableCheck]++
 	if lost := ck.Machine.Disk().ContentsAtRisk(file); lost != "" {
-		ck.fail(model.Violate("INV-02",
+		ck.fail(model.Violate(endangeredBy(file),
 			"%s has got its name, but a power loss now could lose part of it: %s", model.File(file), lost))
 	}
+}
+
+// endangeredBy returns the rule that depends on a file's contents.
+func endangeredBy(file string) string {
+	_, isSegment := segmentBase(path.Base(file))
+	switch name := path.Base(file); {
+	case name == committer.AheadFile:
+		return "INV-11"
+	case HoldsAcks(file), path.Ext(name) == ".idx":
+		return "INV-38" // it may be only a hint; recovery.go finds out whether acks depend on it
+	case strings.HasPrefix(name, ledger.JournalName):
+		return "RTY-08"
+	case isSegment:
+		return "INV-04"
+	case path.Ext(name) == walSuffix:
+		return "INV-03"
+	}
+	return "INV-40"
 }
 
 // checkRecognized checks that a file in a topic's directory is enough, by itself, for the engine to
@@ -154,7 +173,7 @@ func (ck *nameChecker) checkWALClosed() {
 		orphan, _ := strconv.ParseUint(strings.TrimSuffix(path.Base(file), walSuffix), 10, 64)
 		file, size = ck.newest(ingressPath, walSuffix, orphan-1)
 	}
-	ck.durable.survives("INV-10", "engine stopped", file, 0, wholeFile)
+	ck.durable.survives("INV-38", "engine stopped", file, 0, wholeFile)
 	end, at := make([]byte, record.WALTrailerSize), max(size-record.WALTrailerSize, 0)
 	ck.peek(file, at, end)
 	untrimmed := bytes.Equal(end, record.AppendWALTrailer(nil, at))

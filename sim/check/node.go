@@ -50,6 +50,8 @@ type Config struct {
 	LimitDivisor int
 	// LacksIDMemory is set if the engine has too little memory for the IDs of messages.
 	LacksIDMemory bool
+	// MayDiffer is set if violations may be allowed, so that the files need not be today's.
+	MayDiffer bool
 }
 
 // Node checks one machine's engine across restarts.
@@ -147,6 +149,7 @@ func (n *Node) Listen() func(engine.Event) {
 	n.forgetWaiters()
 	n.log.began()
 	clear(n.durable.newBounds)
+	clear(n.slots.torn)
 	clear(n.quiet.inert)
 	clear(n.waiters.taken)
 	for _, p := range n.order {

@@ -17,7 +17,7 @@ import (
 //
 //   - A consume may return empty only if no message had to be available (INV-24), and only after it
 //     has waited as long as it asked to (API-02). See Empty and Waited.
-//   - A failed commit must be retried in time (INV-31). See Retried.
+//   - A failed commit must be retried in time (INV-41). See Retried.
 //   - A consume that still holds a log which has been closed must change nothing (INV-26). See
 //     closedLog.
 
@@ -190,8 +190,8 @@ func (n *Node) Retried() {
 		since := time.Duration(n.now() - f.at)
 		late := since > f.backoff()+n.slack()+maxDrift(f.backoff())
 		if late && !n.waivePause(LateRetry, 5*time.Second) {
-			n.failPart(p, model.Violate("INV-31",
-				"at quiescence, a commit that failed %v ago (%d times in a row) has not been retried (WAL-27)",
+			n.failPart(p, model.Violate("INV-41",
+				"at quiescence, a commit that failed %v ago (%d times in a row) has not been retried",
 				since, f.times))
 		}
 	}

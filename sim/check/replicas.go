@@ -79,6 +79,7 @@ type sightings struct {
 	delivered bool
 	settled   bool // an ack may have succeeded
 	lost      bool // see restores.go
+	repeats   int  // arrivals at a remote child, beyond the first, that no failover explains
 }
 
 // New registers a message, unless it is known. It must name its incarnation.
@@ -178,8 +179,11 @@ func (c *Replicas) Shipped(child string, id int, payload []byte) error {
 		return model.Violate("REP-03", "message %d was refused, but has reached %s", model.MessageID(id), child)
 	}
 	seen := &m.copies[c.child(child)]
-	if seen.settled && m.attempts == 1 && m.allSeen && c.NoFailover && m.ID == "" {
-		return model.Violate("REP-04", "the remote child got message %d again without any failure", model.MessageID(id))
+	if seen.settled && m.allSeen && c.NoFailover && m.ID == "" {
+		// Each attempt at the produce may have stored the message.
+		if seen.repeats++; seen.repeats >= m.attempts {
+			return model.Violate("REP-04", "the remote child got message %d again without any failure", model.MessageID(id))
+		}
 	}
 	seen.settled = true
 	return nil

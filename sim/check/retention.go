@@ -360,8 +360,8 @@ func (p *partition) jumpsSurvive(frontier int64) error {
 		_, cached := within(p.slots.cachedSafe, j.at)
 		_, durable := within(p.slots.durableSafe, j.at)
 		if j.to > frontier && (j.stopped || cached || durable) {
-			return model.Violate("INV-29",
-				"the frontier's jump to %d was persisted, but recovery found %d (COM-60)",
+			return model.Violate("COM-60",
+				"the frontier's jump to %d was persisted, but recovery found %d",
 				j.to, frontier)
 		}
 	}

@@ -155,7 +155,7 @@ func TestRetentionViolations(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			require.ErrorContains(t, aging(t, feed), "INV-29")
+			require.Regexp(t, "INV-29|COM-60", aging(t, feed))
 		})
 	}
 }

@@ -112,8 +112,8 @@ func (ck *roundRobinChecker) checkLongTurn(t *streak, topic string, a Address) {
 		*t = streak{partition: t.partition, since: ck.World.Now(), run: t.run, second: true}
 		return
 	}
-	ck.fail(model.Violate("INV-01",
+	ck.fail(model.Violate("WAL-24",
 		"the last %d keyless produces to %s, over %v, "+
-			"all went to partition %d of at least %d (WAL-24)",
+			"all went to partition %d of at least %d",
 		t.inARow, topic, ck.World.Now().Sub(t.since), t.partition, a.MinPartitions))
 }

@@ -78,7 +78,11 @@ func (n *Node) Supplied(got []*engine.Delivery, limit int) {
 		bytes += d.Size()
 	}
 	if len(got) < min(s.messages, limit) && bytes < engine.MaxConsumeBytes {
-		n.fail(model.Violate("CON-28",
+		rule := "CON-28"
+		if len(got) == 0 {
+			rule = "API-02"
+		}
+		n.fail(model.Violate(rule,
 			"a consume with room for %d messages got %d, although %d were available",
 			limit, len(got), s.messages))
 	}

@@ -77,15 +77,15 @@ func (ck *tokenChecker) seeToken(token event.Token) {
 // tokenJoined checks that a node has only one token, which a new registration never shortens
 // (INV-21).
 func (ck *tokenChecker) tokenJoined(h *holderShadow, v waitqueue.Event) error {
+	was := *h
+	h.stands, h.until = true, v.Until
 	switch {
-	case h.stands && v.Step == waitqueue.TokenJoined:
+	case was.stands && v.Step == waitqueue.TokenJoined:
 		return model.Violate("INV-21", "%s has two tokens in one queue", v.Holder)
-	case h.stands && v.Until < h.until:
+	case was.stands && v.Until < was.until:
 		return model.Violate("INV-21",
-			"the token for %s was shortened by %v", v.Holder, h.until.Sub(v.Until))
+			"the token for %s was shortened by %v", v.Holder, was.until.Sub(v.Until))
 	}
-	h.stands = true
-	h.until = v.Until
 	return nil
 }
 
@@ -106,15 +106,16 @@ func (ck *tokenChecker) tokenSpent(s *waitShadow, token event.Token) error {
 		}
 	}
 	h := s.holder(v.Holder)
-	switch {
-	case !h.stands || v.At >= h.until:
-		return model.Violate("INV-21", "%s was notified without a live token", v.Holder)
-	case len(s.holds) >= available && ck.followed:
-		return model.Violate("INV-20", "%s was notified of %s, which has %d messages and %d holds",
-			v.Holder, token.Topic, available, len(s.holds))
-	}
+	stood, holds := h.stands, len(s.holds)
 	h.stands = false
 	s.holds[v.Hold] = true
+	switch {
+	case !stood || v.At >= h.until:
+		return model.Violate("INV-21", "%s was notified without a live token", v.Holder)
+	case holds >= available && ck.followed:
+		return model.Violate("INV-20", "%s was notified of %s, which has %d messages and %d holds",
+			v.Holder, token.Topic, available, holds)
+	}
 	return nil
 }
 

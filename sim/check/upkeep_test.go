@@ -119,7 +119,7 @@ func TestUpkeepViolations(t *testing.T) {
 				logged(segment.Committed{Base: 1, Next: 2, StampMs: 99}))
 		}},
 		// RET-04
-		"a segment is removed before the new oldest offset is durable": {"INV-29", func(_ *sim.World, n *Node, _ see) {
+		"a segment is removed before the new oldest offset is durable": {"RET-04", func(_ *sim.World, n *Node, _ see) {
 			n.Unlinked(aDirectory(t, n, 7) + "00000000000000000007.log")
 		}},
 		"more descriptors than may be": {"INV-32", func(w *sim.World, n *Node, _ see) { // COM-33
@@ -165,13 +165,13 @@ func TestUpkeepViolations(t *testing.T) {
 			n.Quiet(w.Now())
 		}},
 		// COM-36
-		"an incomplete window counts as written": {"INV-13", func(_ *sim.World, n *Node, see see) {
+		"an incomplete window counts as written": {"INV-11", func(_ *sim.World, n *Node, see see) {
 			see(found, event.Opened{}, stored(5), open(-1), leased(0, 1), leased(1, 2), event.Acked{Key: key, Offset: 1, Nonce: spread(2), Committed: -1})
 			see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1, Ahead: []int64{1}}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
 			see(consumer(committer.WindowWritten{Key: ckey, Committed: -1, Ahead: 1}))
 			n.MatchesDisk(describing(private.TopicView{Partitions: []private.PartitionView{{Written: true}}}))
 		}},
-		"a window that was not written counts as written": {"INV-13", func(_ *sim.World, n *Node, see see) {
+		"a window that was not written counts as written": {"INV-11", func(_ *sim.World, n *Node, see see) {
 			see(found, event.Opened{}, stored(5), open(-1))
 			see(ackedFirst(1)...)
 			see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
@@ -196,7 +196,7 @@ func TestUpkeepViolations(t *testing.T) {
 			require.NoError(t, root.Rename("topics/t.next-second", "topics/t"))
 			n.MatchesDisk(describing(private.TopicView{Topic: again()}))
 		}},
-		"a failed directory move is not retried": {"INV-31", func(w *sim.World, n *Node, see see) {
+		"a failed directory move is not retried": {"INV-41", func(w *sim.World, n *Node, see see) {
 			n.IsInjected = func(error) bool { return true }
 			see(found, event.Opened{}, event.TopicPurged{Topic: again()}, event.RetireFailed{Name: "t", Err: errBroken})
 			w.Env().Sleep(900 * time.Millisecond)
@@ -205,7 +205,7 @@ func TestUpkeepViolations(t *testing.T) {
 			n.MatchesDisk(describing(private.TopicView{Topic: again()}))
 		}},
 		// WAL-27
-		"a commit that failed once waits too long": {"INV-31", func(w *sim.World, n *Node, see see) {
+		"a commit that failed once waits too long": {"INV-41", func(w *sim.World, n *Node, see see) {
 			see(found, event.Opened{}, dispatch.DispatchFailed{Key: key}, dispatch.Stored{Key: key}, dispatch.DispatchFailed{Key: key})
 			w.Env().Sleep(60 * time.Millisecond)
 			n.Quiet(w.Now())

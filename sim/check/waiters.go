@@ -117,6 +117,7 @@ func head(queue []uint64) []uint64 { return queue[:min(len(queue), 5)] }
 // never parked, and so may overtake the waiters.
 func (s *waitShadow) serve(w event.WaiterID, err error) error {
 	if verr := s.first("served", w); verr != nil {
+		s.live[w.Partition] = slices.DeleteFunc(s.live[w.Partition], func(seq uint64) bool { return seq == w.Seq })
 		return verr
 	}
 	s.live[w.Partition] = s.live[w.Partition][1:]

@@ -150,12 +150,14 @@ func (s *walShadow) recovered(v wal.Recovered) error {
 		return model.Violate("INV-03",
 			"recovered checkpoint %d passes record %d, whose commit is not confirmed",
 			v.Checkpoint, model.Record(s.prefix))
-	case v.Checkpoint < s.stored: // WAL-17, WAL-18
-		return model.Violate("INV-03",
-			"the recovered checkpoint is %d, but had been %d", v.Checkpoint, s.stored)
 	case v.First > v.Checkpoint:
 		return model.Violate("INV-03",
 			"the recovered WAL starts at %d, after its checkpoint %d", v.First, v.Checkpoint)
+	}
+
+	var err error
+	if v.Checkpoint < s.stored { // WAL-18; that only repeats commits, which partitions recognise
+		err = model.Violate("WAL-17", "the recovered checkpoint is %d, but had been %d", v.Checkpoint, s.stored)
 	}
 
 	// Opening the log makes all of it durable.
@@ -164,6 +166,5 @@ func (s *walShadow) recovered(v wal.Recovered) error {
 	s.recoveredAt = v.Checkpoint
 	s.stored = v.Checkpoint
 	s.synced = max(s.synced, v.Checkpoint)
-
-	return nil
+	return err
 }

@@ -104,6 +104,6 @@ func TestStopWithCoarseEvents(t *testing.T) {
 		})
 	}
 	require.NoError(t, stop([]engine.Event{failure}))
-	require.ErrorContains(t, stop([]engine.Event{log(wal.BatchSynced{})}), "INV-10")
-	require.ErrorContains(t, stop([]engine.Event{failure}, nil), "INV-10")
+	require.ErrorContains(t, stop([]engine.Event{log(wal.BatchSynced{})}), "INV-38")
+	require.ErrorContains(t, stop([]engine.Event{failure}, nil), "INV-38")
 }

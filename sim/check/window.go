@@ -41,8 +41,8 @@ func (ck *windowChecker) readState(v event.ConsumerSnapshot) {
 }
 
 // writesState checks that a window holds the state that its task received last, and nothing older
-// (COM-37, INF-39).
-func (ck *windowChecker) writesState(v committer.WindowWritten) {
+// (COM-37, INF-39). It reports whether that is the partition's latest snapshot.
+func (ck *windowChecker) writesState(v committer.WindowWritten) (isCurrent bool) {
 	s, ok := ck.lastRead[ck.World.Current().ID()]
 	key := engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition}
 	if !ok || s.key != key || s.committed != v.Committed || s.ahead != v.Ahead {
@@ -50,10 +50,13 @@ func (ck *windowChecker) writesState(v committer.WindowWritten) {
 			"a window for %v has frontier %d and %d ahead, but the last state read was %d and %d from %v",
 			v.Key, v.Committed, v.Ahead, s.committed, s.ahead, s.key))
 	}
-	if v.Err == nil && v.Stored < v.Ahead && ck.overflows < overflowsRead {
+	latest := ck.parts[key].model.Taken()
+	isCurrent = latest != nil && latest.Committed == v.Committed && len(latest.Ahead) == v.Ahead
+	if isCurrent && v.Err == nil && 0 < v.Stored && v.Stored < v.Ahead && ck.overflows < overflowsRead {
 		ck.overflows++
 		ck.keepsLowest(ck.parts[key], v)
 	}
+	return isCurrent
 }
 
 // overflowsRead limits how many overflowing windows are read back from disk per node.
@@ -68,7 +71,7 @@ func (ck *windowChecker) keepsLowest(p *partition, v committer.WindowWritten) {
 	}
 	defer dir.Close()
 	slots, err := committer.ReadSlots(dir, 0)
-	if err != nil || p.model.Taken() == nil || len(p.model.Taken().Ahead) < v.Stored {
+	if err != nil || v.Slot < 0 || v.Slot >= len(slots.Slot) {
 		return
 	}
 	if has := slots.Slot[v.Slot].State.Ahead; !slices.Equal(has, p.model.Taken().Ahead[:v.Stored]) {

@@ -46,6 +46,9 @@ var promises = [promiseCount]struct{ check, text string }{
 // String returns the promise in a user's words.
 func (p Promise) String() string { return promises[p].text }
 
+// Check returns the name of the promise's check, such as "history/acks".
+func (p Promise) Check() string { return "history/" + promises[p].check }
+
 // Count says how a promise has fared. Each claim is either judged or waived.
 type Count struct {
 	Judged int `json:"judged"`

@@ -46,7 +46,7 @@ func (v *Violation) Error() string { return v.Rule + ": " + v.Text }
 func (c *checker) report(claim *claim, rule string, at time.Duration, format string, args ...any) *Violation {
 	m := claim.message
 	v := &Violation{
-		Promise: claim.promise, Rule: rule, Check: "history/" + promises[claim.promise].check,
+		Promise: claim.promise, Rule: rule, Check: claim.promise.Check(),
 		Topic: claim.topic.name, Message: m.name, Partition: claim.partition, Offset: claim.offset, At: at,
 	}
 	if len(c.verdict.Violations) == maxViolations {

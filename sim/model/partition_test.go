@@ -146,13 +146,13 @@ func TestViolations(t *testing.T) {
 		"recovered frontier above the log": {"INV-11", func(t *testing.T) error {
 			return NewPartition(0).OpenTable(&Snapshot{Committed: 0})
 		}},
-		"the page cache's state lost by a process crash": {"INV-08 or INV-09", func(t *testing.T) error {
+		"the page cache's state lost by a process crash": {"INV-11", func(t *testing.T) error {
 			p := acked(t)
 			p.WroteWindow()
 			p.Crash(false)
 			return p.OpenTable(&Snapshot{Committed: -1})
 		}},
-		"the disk's state lost by a power loss": {"INV-08 or INV-09", func(t *testing.T) error {
+		"the disk's state lost by a power loss": {"INV-11", func(t *testing.T) error {
 			p := acked(t)
 			p.WroteWindow()
 			p.WroteOut()

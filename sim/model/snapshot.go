@@ -26,7 +26,7 @@ func (p *Partition) OpenTable(s *Snapshot) error {
 	if s.Committed >= p.HW {
 		return Violate("INV-11", "recovered frontier %d, high watermark %d", s.Committed, p.HW)
 	}
-	if err := p.onlySettled(s); err != nil {
+	if err := p.OnlySettled(s); err != nil {
 		return err
 	}
 	if err := p.keepsSnapshot(s); err != nil {
@@ -54,9 +54,9 @@ func (p *Partition) forgetSettled() {
 	p.settled = 0
 }
 
-// onlySettled checks that recovery skips no unacked message: every recovered offset was settled
+// OnlySettled checks that recovery skips no unacked message: every recovered offset was settled
 // before some restart (INV-11, COM-18).
-func (p *Partition) onlySettled(s *Snapshot) error {
+func (p *Partition) OnlySettled(s *Snapshot) error {
 	for o := int64(0); o <= s.Committed; o++ {
 		if e := p.of(o); !e.acked && !e.skipped {
 			return Violate("INV-11", "recovered frontier %d covers offset %d, which no client acked",
@@ -75,7 +75,7 @@ func (p *Partition) onlySettled(s *Snapshot) error {
 // page cache (INV-08), after a power loss the disk (INV-09). [Partition.Crash] has reduced Cached
 // accordingly.
 func (p *Partition) keepsSnapshot(s *Snapshot) error {
-	invariant, floor := "INV-08 or INV-09", p.Cached
+	invariant, floor := "INV-11", p.Cached
 	if p.exact != nil {
 		invariant, floor = "INV-10", p.exact
 	}

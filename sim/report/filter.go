@@ -341,8 +341,7 @@ func (f *Focus) ofLedger() bool {
 // ofCommitter reports whether the failed check is about the consumer state on the disk.
 func (f *Focus) ofCommitter() bool {
 	switch f.Invariant {
-	case "INV-08", "INV-09", "INV-08 or INV-09",
-		"INV-10", "INV-11", "INV-12", "INV-13", "INV-14", "INV-25":
+	case "INV-08", "INV-09", "INV-10", "INV-11", "INV-12", "INV-13", "INV-14", "INV-25":
 		return true
 	}
 	return false

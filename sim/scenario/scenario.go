@@ -26,6 +26,8 @@ type Scenario struct {
 	Steps   []*Step
 	Topics  []*Step // the step that first creates each topic
 	Sweep   *Step   // the fault that is aimed at each operation in turn, or nil
+	// Allow names the violations that do not end a run, as --allow does. The file cannot set it.
+	Allow []string
 
 	produced map[string]*Step // the first produce of each message
 	messages []string         // in that order

@@ -16,6 +16,10 @@ import (
 // it stands still.
 const maxSteps, maxBurstSteps = 100_000_000, 500_000
 
+// runaway is how many times its budget an engine may use if that is allowed. More is a livelock,
+// which would take minutes to reach maxSteps.
+const runaway = 10
+
 // fullBatchTime is the least time for which a produce of a full batch raises the budgets. With
 // small size limits, such a batch takes seconds to store and copy, and a node that joins meanwhile
 // copies it again.
@@ -83,8 +87,13 @@ func (r *run) checkRates() {
 		forTime := b.perSecond * elapsed.Seconds() * float64(len(r.nodes)) * width
 		allowed := forTime + b.perUnit*float64(units-s.units)
 		s.debt[i] += used - s.used[i]
-		r.spend(b.name, s.debt[i], allowed+b.burst*width+b.perUnit*batched)
-		s.debt[i] = max(s.debt[i]-allowed, 0)
+		burst := b.burst*width + b.perUnit*batched
+		r.spend(b.name, s.debt[i], allowed+burst)
+		if s.debt[i] > runaway*(allowed+burst) {
+			r.fail("INV-31", "livelock: %.0f %s in %v", s.debt[i], b.name, elapsed)
+		}
+		// An excess that is allowed is not charged again.
+		s.debt[i] = min(max(s.debt[i]-allowed, 0), burst)
 		s.used[i] = used
 		s.owesForBatch = s.owesForBatch || inBatch && s.debt[i] > b.burst/2
 	}

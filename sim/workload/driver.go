@@ -8,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/sim/check"
+	"narad/sim/model"
 )
 
 // This file takes a run through its phases, whether it has one node or many. The driver knows no
@@ -130,7 +131,7 @@ func (r *run) finalChecks() error {
 }
 
 // await polls until pending returns "". On timeout it fails the run with pending's last
-// description, and never returns.
+// description.
 func (r *run) await(invariant, what string, limit time.Duration, pending func() string) {
 	start := r.e.Now()
 	for why := pending(); why != ""; why = pending() {
@@ -138,7 +139,11 @@ func (r *run) await(invariant, what string, limit time.Duration, pending func() 
 		waited := r.e.Now().Sub(start)
 		if waited > limit {
 			r.fail(invariant, "%s after %v; %s", what, limit, why)
-			r.w.Stop() // even if the check is muted
+			if class, _ := model.ClassOf(invariant); class == model.Design {
+				return // if that is allowed
+			}
+			r.over = true // the next steps rely on this one, even if its failure is allowed
+			r.w.Stop()
 			r.e.NewWaiter().ParkUntil(env.Forever)
 		}
 		r.e.Sleep(20*time.Millisecond + waited/16)

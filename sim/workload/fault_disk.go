@@ -11,6 +11,7 @@ import (
 	"narad/internal/record"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/check"
 )
 
 // This file injects the disk faults that Narad promises to survive: failed reads, writes and syncs,
@@ -137,7 +138,9 @@ type faultKind struct {
 	plan func(rate int) sim.FaultPlan
 }
 
-func isConsumerState(path string) bool { return strings.Contains(path, "/consumer.") }
+func isConsumerState(path string) bool {
+	return strings.Contains(path, "/consumer.") || check.HoldsAcks(path)
+}
 
 func isWAL(path string) bool { return strings.HasSuffix(path, ".wal") }
 

@@ -141,14 +141,15 @@ var anyDiskInvariants = []string{
 	"INV-01", "INV-05", "INV-06", "INV-16", "INV-17", "INV-18", "INV-19", "INV-28",
 }
 
-// waiveLies returns err, or nil if the disk has lied and err violates an invariant that depends on
-// an honest disk.
+// isExcusedByLies reports whether the disk has lied, and v's rule depends on an honest disk.
+func (r *run) isExcusedByLies(v *model.Violation) bool {
+	return r.lied() && !slices.Contains(anyDiskInvariants, v.Invariant)
+}
+
+// waiveLies returns err, or nil if that is excused by a lying disk.
 func (r *run) waiveLies(err error) error {
 	var v *model.Violation
-	if !errors.As(err, &v) || !r.lied() {
-		return err
-	}
-	if slices.Contains(anyDiskInvariants, v.Invariant) {
+	if !errors.As(err, &v) || !r.isExcusedByLies(v) {
 		return err
 	}
 	r.nodes[0].check.Waive(check.ViolationOf(v), check.LyingDisk)

@@ -32,8 +32,8 @@ func (n *node) aimTear() (disarm func()) {
 	if r.tearPlaces == nil {
 		r.tearPlaces = map[tearPlace]int{}
 	}
-	disarm = func() { n.m.OnSync = nil }
-	n.m.OnSync = func(path string, sectors int) {
+	disarm = func() { n.tear = nil }
+	n.tear = func(path string, sectors int) {
 		if sectors < 2 || n.engine == nil { // a start is often interrupted anyway
 			return
 		}
@@ -46,6 +46,14 @@ func (n *node) aimTear() (disarm func()) {
 		}
 	}
 	return disarm
+}
+
+// syncs is the machine's OnSync.
+func (n *node) syncs(path string, sectors int) {
+	n.check.Syncs(path)
+	if n.tear != nil {
+		n.tear(path, sectors)
+	}
 }
 
 // tearWrites tears a few writes, in a third of the runs with crashes.

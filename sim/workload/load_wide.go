@@ -104,13 +104,19 @@ func (n *node) produceWide(spec engine.TopicSpec) {
 	n.produce(messages...)
 }
 
-// tearLoop cuts the power while a multi-sector window is written but unsynced.
+// tearLoop cuts the power while a multi-sector window is written but unsynced. Sometimes a sync has
+// failed just before, after which the committer must still spare its last durable state.
 func (n *node) tearLoop() {
 	r := n.run
 	for !r.stopping && r.plan.Wide == wideTorn {
 		r.e.Sleep(r.randomWait(100 * time.Millisecond))
 		if r.stopping || n.engine == nil || !n.check.WideWindow() {
 			continue
+		}
+		if r.w.Chance(1, 3) && r.mayStrike() {
+			n.faulted = true
+			n.m.AimFault(sim.SyncLost, sim.OpSync, isConsumerState)
+			r.e.Sleep(r.plan.Interval)
 		}
 		r.e.Sleep(r.duration(0, 20*time.Millisecond))
 		if !r.stopping && r.mayStrike() {

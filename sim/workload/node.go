@@ -37,6 +37,8 @@ type node struct {
 	nodeDamage
 	nodeLog
 	setBack time.Duration // the sum of the backward steps of stepClock
+	// tear, if set, is called before each sync; see aimTear.
+	tear func(path string, sectors int)
 
 	proc    *sim.Process
 	engine  *engine.Internals // nil while the node is down or recovering
@@ -133,6 +135,7 @@ func (n *node) newChecker() {
 		SharedFlush:  r.plan.Platform == sim.MacOS,
 		LookupErrors: r.plan.LookupErrors,
 		ReadErrors:   r.plan.ReadErrors > 0,
+		MayDiffer:    len(r.allow) > 0,
 		MountPoint:   r.plan.mountPoint(),
 		LimitDivisor: r.plan.LimitDivisor,
 
@@ -140,6 +143,7 @@ func (n *node) newChecker() {
 	})
 	n.m.OnRemove = n.removed
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
+	n.m.OnSync = n.syncs
 	n.m.OnUnsynced, n.m.OnMissedWake = n.unsynced, n.check.MissedWake
 	n.m.Unprobed = check.Unprobed()
 	r.checkers = append(r.checkers, n.check)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"narad/sim"
+	"narad/sim/check"
 )
 
 // This file has the options that shape a single node's traffic, and two that slow or fail its disk.
@@ -215,5 +216,5 @@ func manyParked(w *sim.World, p *plan) {
 
 // isPartitionLog reports whether a path is a file of a partition log.
 func isPartitionLog(path string) bool {
-	return strings.Contains(path, "/topics/") && strings.HasSuffix(path, ".log")
+	return strings.Contains(path, "/topics/") && strings.HasSuffix(path, ".log") && !check.HoldsAcks(path)
 }

@@ -2,11 +2,8 @@ package workload
 
 import (
 	"cmp"
-	"errors"
 	"io"
 	"maps"
-	"slices"
-	"strings"
 	"time"
 
 	"narad/engine"
@@ -87,9 +84,9 @@ type Options struct {
 	Watch    *Watch    // nil: no observer
 	Log      io.Writer // receives a human-readable event log; may be nil
 	Record   bool      // keep the choices and client calls in the result
-	// Mute lists checks whose violations do not end the run, by their [model.Violation.Check] or a
-	// prefix of it, such as "check/" for all of that package.
-	Mute []string
+	// Allow lists the violations that are counted instead of ending the run. It defaults to that of
+	// the scenario that is played.
+	Allow model.Allowance
 
 	Hang func(report string) // see sim.Options.Hang
 
@@ -123,6 +120,7 @@ type Result struct {
 	Waivers     map[check.Waiver]int
 	Promises    history.Tally // the guarantees that the history was checked against
 	Checks      check.Counts
+	Allowed     model.Tally        // the violations that Options.Allow has let pass
 	Budgets     map[string]float64 // the largest share of each budget that was used
 
 	Tried, Accepted, Acked, Delivered int
@@ -196,6 +194,9 @@ type run struct {
 	fronts *fronts.Clients // nil unless the run makes requests
 	served map[*engine.Internals]*fronts.Queue
 
+	allow   model.Allowance
+	allowed model.Tally
+
 	limits     *Limits
 	watch      *Watch
 	operations int // client calls of the traffic
@@ -244,11 +245,6 @@ func Run(o Options) Result {
 // PlanOf returns the Result.Plan of the run with these options, without simulating it.
 func PlanOf(o Options) string { return newRun(o).plan.String() }
 
-func (o Options) mutes(err error) bool {
-	v, ok := errors.AsType[*model.Violation](err)
-	return ok && slices.ContainsFunc(o.Mute, func(c string) bool { return strings.HasPrefix(v.Check, c) })
-}
-
 func (o Options) policy() sim.Policy {
 	if o.play != nil {
 		return scenarioPolicy(o.Seed)
@@ -270,7 +266,6 @@ func newRun(o Options) *run {
 		MaxSteps: cmp.Or(o.MaxSteps, maxSteps),
 		MaxBurst: maxBurstSteps,
 		Hang:     o.Hang,
-		Tolerate: o.mutes,
 	}
 	if o.play != nil && o.play.Measures {
 		so.FileKind = cost.KindOf
@@ -283,6 +278,7 @@ func newRun(o Options) *run {
 	// The world and the run refer to each other.
 	var r *run
 	so.MayFail = func() bool { return r.mayFail() }
+	so.Tolerate = func(err error) bool { return r.allows(err) }
 	so.OnIncident = func(i sim.Incident) { r.seeIncident(i) }
 	w := sim.New(so)
 	r = &run{
@@ -296,6 +292,9 @@ func newRun(o Options) *run {
 		watch:    o.Watch,
 	}
 	r.unordered = o.unordered
+	if r.allow = o.Allow; o.play != nil && o.Allow == nil {
+		r.allow = o.play.Scenario.Allow
+	}
 	r.leading = map[*node][]int{}
 	r.counted = append(r.counted, r.disks.Checks)
 
@@ -335,6 +334,7 @@ func (r *run) result(o Options, err error) Result {
 		GracefulStops: r.stops,
 		EndedEarly:    r.over,
 		Promises:      r.promises,
+		Allowed:       r.allowed,
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
@@ -380,7 +380,7 @@ func (r *run) duration(from, to time.Duration) time.Duration {
 	return d
 }
 
-// fail ends the run with a violation.
+// fail ends the run with a violation, unless that is allowed.
 func (r *run) fail(invariant, format string, args ...any) {
 	r.w.Fail(model.Violate(invariant, format, args...))
 }

@@ -585,7 +585,7 @@ func (s *specimen) twinsOf(f diskFile) []diskFile {
 		if g.path == f.path || g.kind() != f.kind() {
 			return true
 		}
-		foreignLog := path.Ext(f.path) == ".log" && path.Dir(g.path) != path.Dir(f.path)
+		foreignLog := isPartitionLog(f.path) && path.Dir(g.path) != path.Dir(f.path)
 		return foreignLog && len(contents(s.intact, g)) != len(contents(s.intact, f))
 	})
 }
@@ -636,7 +636,7 @@ func (s *specimen) readAll(eng *engine.Internals, victim string) {
 		own := isUnder(victim, "data/topics/"+topic)
 		foreign := !own && strings.HasPrefix(victim, "data/topics/")
 		name := path.Base(victim)
-		holdsMessages := (own && path.Ext(name) == ".log") ||
+		holdsMessages := (own && isPartitionLog(victim)) ||
 			(topic == spilledTopic && isUnder(victim, s.waitingIn()))
 		holdsAcks := own && (isConsumerState(victim) || strings.HasPrefix(name, ledger.JournalName))
 

@@ -57,7 +57,7 @@ func (s *specimen) continueAfterLoss() {
 func (s *specimen) loseEnd(topic string) (end int) {
 	dir := "data/topics/" + topic + "/p00000"
 	segments := slices.DeleteFunc(filesUnder(s.intact, dir), func(f diskFile) bool {
-		return path.Ext(f.path) != ".log"
+		return !isPartitionLog(f.path)
 	})
 	for _, f := range slices.Backward(segments[s.w.Choose(len(segments)):]) {
 		s.remove(f.path)

@@ -28,7 +28,7 @@ func shortOffset(s *stage) {
 		}
 	})
 	for p := range s.spec.Partitions {
-		s.ack(s.must("COM-28", p))
+		s.ack(s.must("INV-36", p))
 	}
 }
 
@@ -75,7 +75,7 @@ func killedThenPowerLoss(s *stage) {
 			// The message was stored again after the kill, and that copy was not visible yet.
 			s.ack(h)
 		default:
-			s.run.fail("Q-08", "%s: the ack of offset %d survived a kill but was lost in a power loss %v later",
+			s.run.fail("INV-09", "%s: the ack of offset %d survived a kill but was lost in a power loss %v later",
 				s.node, model.Offset(h.handle.Offset), s.wait())
 		}
 	}
