@@ -204,8 +204,12 @@ func (c *checker) isSparedByOutage(l *lease, by time.Duration) bool {
 	here := Partition{d.Topic, d.Partition}
 	var outage *Fault
 	var steps time.Duration
+	var left *Fault // the last move before l: its source may go down before it has let go
 	for _, f := range c.faultsBesideStalls() {
 		switch {
+		case f.End < l.granted && f.Kind == Move && slices.Contains(f.Partitions, here):
+			left = f
+		case f.Kind == Outage && left != nil && f.Node == left.Node:
 		case f.Start > by || f.End < l.granted:
 		case f.Kind == Clock:
 			steps = min(steps+cmp.Or(f.By.Abs(), Never), Never)

@@ -119,6 +119,7 @@ func TestOnlyFailuresCount(t *testing.T) {
 		situation{"", first + "2 outage until=20 hit=0" + second})
 	complete(t, 1, topicOf(Tracked, 1),
 		situation{"RTY-08", first + "2 outage until=20 hit=0" + second},
+		situation{"", "0 move hit=0; " + first + "2 outage until=20 hit=0" + second},
 		situation{"", first + "2 outage until=20 hit=0; 21 extend a for=5" + second})
 
 	// A recorder of real processes may have missed one delivery in each lease's length.
