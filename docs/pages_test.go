@@ -91,8 +91,9 @@ func TestPages(t *testing.T) {
 
 // slowPages take ten seconds or more each, so they run with "make long", as in CI.
 var slowPages = []string{
-	"README.md", "cadence.md", "children.md", "crash.md", "extend.md", "lose-a-node.md",
-	"planted-bug.md", "scenarios.md", "simulate-your-store.md", "simulator.md", "test-your-cluster.md",
+	"README.md", "cadence.md", "change-the-engine.md", "children.md", "crash.md", "extend.md",
+	"lose-a-node.md", "planted-bug.md", "scenarios.md", "simulate-your-store.md", "simulator.md",
+	"test-your-cluster.md",
 }
 
 func read(t *testing.T, name string) string {

@@ -6,8 +6,8 @@ import (
 	"narad/sim/model"
 )
 
-// maxAllowed bounds how often one promise or rule of durability may be broken in a run. The clients
-// and scripts rely on those, and may repeat a step for ever that can no longer succeed.
+// maxAllowed bounds how often one promise may be broken in a run. The clients and scripts rely on
+// the promises, and may repeat a step for ever that can no longer succeed.
 const maxAllowed = 1000
 
 // allows reports whether the run goes on after a failure, and counts it if so.
@@ -18,7 +18,7 @@ func (r *run) allows(err error) bool {
 	}
 	r.allowed.Add(model.Tally{v.Invariant: 1})
 	r.w.Logf("allowed: %v", err)
-	if class, _ := model.ClassOf(v.Invariant); class != model.Design && r.allowed[v.Invariant] >= maxAllowed {
+	if class, _ := model.ClassOf(v.Invariant); class == model.Promise && r.allowed[v.Invariant] >= maxAllowed {
 		r.over = true
 		r.w.Stop()
 	}
