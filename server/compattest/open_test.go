@@ -36,6 +36,9 @@ import (
 // patience bounds each wait, in virtual time. It allows for two rounds of the retention in closed logs.
 const patience = 12 * time.Minute
 
+// downtime is how long after it was written an archive is first opened.
+const downtime = 10 * time.Second
+
 // TestStoredData opens each archive a moment after it was written, and again a month later.
 func TestStoredData(t *testing.T) {
 	paths := must(filepath.Glob("testdata/*/*.tar.zst"))
@@ -53,7 +56,7 @@ func TestStoredData(t *testing.T) {
 			now := time.Now()
 			synctest.Test(t, func(t *testing.T) {
 				time.Sleep(time.Until(now)) // a bubble starts in 2000
-				soon := clockAt(rec.Written.Add(10 * time.Second))
+				soon := clockAt(rec.Written.Add(downtime))
 				if rec.Topics != nil {
 					checkLibrary(t, dir, rec, soon)
 				}
@@ -156,6 +159,13 @@ func checkOpen(a *api, topic string, want map[string]object) error {
 		return err
 	}
 
+	const slack = 5 * time.Second
+	mayBeLate := slack
+	if strings.HasPrefix(topic, "replicated") {
+		// All replicas were down, and a new leader may take that time for a difference of clocks.
+		mayBeLate += downtime + time.Minute
+	}
+
 	var payloads []string
 	for _, item := range page.(object)["messages"].([]any) {
 		got := item.(object)
@@ -165,7 +175,7 @@ func checkOpen(a *api, topic string, want map[string]object) error {
 		maps.Copy(fields, want[payload])
 		if text, delayed := fields["due"].(string); delayed {
 			due := a.now().Add(time.Duration(got["due_in_ms"].(float64)) * time.Millisecond)
-			if due.Sub(must(time.Parse(time.RFC3339, text))).Abs() < 5*time.Second {
+			if late := due.Sub(must(time.Parse(time.RFC3339, text))); -slack < late && late < mayBeLate {
 				got["due"] = text
 			} else {
 				got["due"] = due
