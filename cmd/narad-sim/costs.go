@@ -193,10 +193,11 @@ func (f *runFlags) measure(ctx context.Context) (*cost.Comparison, error) {
 		if others != nil {
 			c.Columns, column.Build = append(c.Columns, others[i]), "this build"
 		}
-		if jobs := column.Figures[cost.Jobs]; jobs.Max == 0 && column.Failures == nil && ctx.Err() == nil {
-			return nil, f.withSetting(fmt.Errorf("%s has no jobs to measure, since no produce succeeds", f.file))
-		}
 		c.Columns = append(c.Columns, column)
+	}
+	hasResult := func(c cost.Column) bool { return c.Figures[cost.Jobs].Max > 0 || c.Failures != nil }
+	if !slices.ContainsFunc(c.Columns, hasResult) {
+		return nil, fmt.Errorf("%s has no jobs to measure, since no produce succeeds", f.file)
 	}
 	return c, nil
 }

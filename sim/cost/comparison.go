@@ -123,7 +123,7 @@ var labels = []struct {
 	{Read, "bytes read per job"},
 	{NameChanges, "name changes per job"},
 	{FileCalls, "file calls per job"},
-	{Stored, "bytes stored at the end"},
+	{Stored, "KiB stored at the end"},
 	{Duplicates, "duplicates"},
 	{UndoneAcks, "undone acks"},
 	{AcksAtRisk, "acks at risk, most"},
@@ -180,7 +180,7 @@ func (c *Comparison) row(f Figure, file string) Row {
 
 // A kind of file gets a row if it has minShare of some column's total, or if all seeds of one column
 // exceed all seeds of another by the factor minChange.
-const minShare, minChange = 0.03, 1.25
+const minShare, minChange = 0.01, 1.25
 
 func (r Row) matters(total Row) bool {
 	highestMin, lowestMax := 0.0, math.Inf(1)

@@ -30,7 +30,7 @@ const (
 	Read        Figure = "bytes_read_per_job"
 	NameChanges Figure = "name_changes_per_job"
 	FileCalls   Figure = "file_calls_per_job"
-	Stored      Figure = "bytes_stored"
+	Stored      Figure = "kib_stored"
 	Duplicates  Figure = "duplicates"
 	UndoneAcks  Figure = "undone_acks"
 	AcksAtRisk  Figure = "acks_at_risk"
@@ -96,7 +96,7 @@ func Measure(p Period, calls []history.Call) Sample {
 	}
 	s.addFileCalls(p, jobs)
 	for file, size := range p.Stored { // order-free: sums of integers
-		s.add(Stored, file, size)
+		s.add(Stored, file, (size+1023)/1024)
 	}
 	a := followAcks(calls, history.Never)
 	s[Part{Figure: Duplicates}], s[Part{Figure: UndoneAcks}] = float64(a.duplicates), float64(a.undone)
