@@ -21,6 +21,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/sim/cost"
+	"narad/sim/model"
 	"narad/sim/report"
 	"narad/sim/scenario"
 	"narad/sim/workload"
@@ -118,7 +119,7 @@ func (f *runFlags) compareCosts() int {
 			v.fail(failure.Replay, fmt.Sprintf("%s in %s%s", failure.Kind, english.Plural(failure.Runs, "run", ""), with))
 		}
 		if cut := c.Seeds - column.Measured; cut > 0 {
-			fmt.Fprintf(out, "The costs%s leave out %s that failed before the last step.\n",
+			fmt.Fprintf(out, "The costs%s leave out %s that ended before the last step.\n",
 				with, english.Plural(cut, "run", ""))
 		}
 	}
@@ -177,8 +178,7 @@ func (f *runFlags) measure(ctx context.Context) (*cost.Comparison, error) {
 			if ctx.Err() != nil {
 				return false
 			}
-			r.Measures = true
-			result := workload.Run(workload.Playing(r))
+			result := measureRun(r)
 			mu.Lock()
 			defer mu.Unlock()
 			f.judged.add(result.Allowed, result.Err)
@@ -200,6 +200,21 @@ func (f *runFlags) measure(ctx context.Context) (*cost.Comparison, error) {
 		return nil, fmt.Errorf("%s has no jobs to measure, since no produce succeeds", f.file)
 	}
 	return c, nil
+}
+
+// measureRun plays a run with its costs. A violation would cut those short, so a run that has one
+// gets the costs of a second run that goes on after it.
+func measureRun(r *scenario.Run) workload.Result {
+	r.Measures = true
+	result := workload.Run(workload.Playing(r))
+	if _, isViolation := errors.AsType[*model.Violation](r.Err); isViolation {
+		lenient := *r.Scenario
+		lenient.Allow = []string{string(model.Promise), string(model.Durability), string(model.Design)}
+		again := &scenario.Run{Scenario: &lenient, Seed: r.Seed, Measures: true}
+		workload.Run(workload.Playing(again))
+		r.Costs = again.Costs
+	}
+	return result
 }
 
 func (f *runFlags) columnOf(t *scenario.Table) cost.Column {

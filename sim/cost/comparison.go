@@ -30,7 +30,7 @@ type Comparison struct {
 type Column struct {
 	Build   string `json:"build,omitempty"`   // "" unless builds are compared
 	Setting string `json:"setting,omitempty"` // such as "commit-interval=1s"
-	// Measured is how many runs got through their last step. Failed ones are among them if they did.
+	// Measured is how many runs got through their last step, whether or not they failed.
 	Measured int               `json:"measured_runs"`
 	Failures []Failure         `json:"failures,omitempty"`
 	Figures  map[Figure]Spread `json:"figures"`
@@ -178,8 +178,8 @@ func (c *Comparison) row(f Figure, file string) Row {
 	return r
 }
 
-// A kind of file gets a row if it has minShare of some column's total, or if all seeds of one column
-// exceed all seeds of another by the factor minChange.
+// A kind of file gets a row if it has minShare of some column's total, or if all seeds of one
+// column exceed all seeds of another by the factor minChange.
 const minShare, minChange = 0.01, 1.25
 
 func (r Row) matters(total Row) bool {

@@ -43,8 +43,9 @@ func TestMeasure(t *testing.T) {
 		"deliver b 3", "deliver b 4", // its lease has ended
 		"deliver a 5", "produce c -") // both after the period
 	s := Measure(Period{
-		End:    9 * time.Millisecond,
-		Before: map[sim.CallPlace]sim.PlaceCount{{File: "x", Op: sim.OpSync}: {Passed: 10}},
+		End:     9 * time.Millisecond,
+		Drained: true,
+		Before:  map[sim.CallPlace]sim.PlaceCount{{File: "x", Op: sim.OpSync}: {Passed: 10}},
 		After: map[sim.CallPlace]sim.PlaceCount{
 			{File: "x", Op: sim.OpSync}:    {Passed: 14},
 			{File: "y", Op: sim.OpSyncDir}: {Passed: 2},

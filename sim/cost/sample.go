@@ -78,9 +78,10 @@ type Period struct {
 	Before, After map[sim.CallPlace]sim.PlaceCount
 	Stored        map[string]int64 // bytes at its end, by kind of file
 	Probes        []Probe
+	Drained       bool // the run has gone on until nothing more was to come back
 }
 
-// Probe is what a power loss at some instant would have undone, had it kept nothing unsynced.
+// Probe is what a power loss at some instant would have undone.
 type Probe struct {
 	Acks   int
 	Oldest time.Duration // the age of the oldest of them
@@ -98,8 +99,11 @@ func Measure(p Period, calls []history.Call) Sample {
 	for file, size := range p.Stored { // order-free: sums of integers
 		s.add(Stored, file, (size+1023)/1024)
 	}
-	a := followAcks(calls, history.Never)
-	s[Part{Figure: Duplicates}], s[Part{Figure: UndoneAcks}] = float64(a.duplicates), float64(a.undone)
+	if p.Drained {
+		a := followAcks(calls, history.Never)
+		s[Part{Figure: Duplicates}] = float64(a.duplicates)
+		s[Part{Figure: UndoneAcks}] = float64(a.undone)
+	}
 	for _, probe := range p.Probes {
 		s.raise(AcksAtRisk, float64(probe.Acks))
 		s.raise(TimeAtRisk, milliseconds(probe.Oldest))

@@ -16,9 +16,9 @@ import (
 // This file measures a scenario, from its first produce to the end of its last step. Measuring
 // takes no simulated time and draws no choice, so it does not change a run.
 //
-// How long an ack is at risk depends on the design, and only recovery knows what the bytes on a disk
-// mean. So the meter copies a single node's disk now and then. After the run it starts an engine on
-// what was durable in each copy, and looks which acked messages come back.
+// How long an ack is at risk depends on the design, and only recovery knows what the bytes on a
+// disk mean. So the meter copies a single node's disk now and then. After the run it cuts the power
+// of each copy, starts an engine on it, and looks which acked messages come back.
 
 // meter measures a run. A nil meter measures nothing.
 type meter struct {
@@ -93,31 +93,45 @@ func (m *meter) costs() cost.Sample {
 	if m == nil || m.period.After == nil {
 		return nil
 	}
-	calls := m.player.recorders[0].Calls
 	for _, c := range m.copies {
-		since, at := c.started.Sub(0), c.at.Sub(0)
-		probe := cost.NewProbe(calls, since, at, func(cost.Copy) bool { return true })
-		if probe.Acks == 0 {
-			continue
+		// To lose all that is unsynced is not the worst case for a design that overwrites in place.
+		m.probe(c, c.Durable())
+		torn := c.Clone()
+		if torn.PowerLossWith(m.newWorld(c), disk.Loss{Torn: true}).TornWrites > 0 {
+			m.probe(c, torn)
 		}
-		// If the engine cannot serve from the copy, no ack has survived.
-		if delivered, err := m.recoverFrom(c); err == nil {
-			probe = cost.NewProbe(calls, since, at, func(k cost.Copy) bool { return delivered[k] })
-		}
-		m.period.Probes = append(m.period.Probes, probe)
 	}
-	return cost.Measure(m.period, calls)
+	m.period.Drained = m.player.drained
+	return cost.Measure(m.period, m.player.recorders[0].Calls)
 }
 
-// recoverFrom returns all that an engine delivers from the durable part of a copy, in a world of
-// its own. That begins after every stored lease has ended.
-func (m *meter) recoverFrom(c diskCopy) (map[cost.Copy]bool, error) {
-	p := m.player
-	w := sim.New(sim.Options{Seed: p.out.Seed, MaxSteps: maxSteps, MaxBurst: maxBurstSteps})
+// newWorld returns a world for experiments with a copy.
+func (m *meter) newWorld(c diskCopy) *sim.World {
+	seed := m.player.out.Seed + uint64(c.at)
+	return sim.New(sim.Options{Seed: seed, MaxSteps: maxSteps, MaxBurst: maxBurstSteps})
+}
+
+// probe notes the acks that a power loss has undone by turning the copy c into the disk d.
+func (m *meter) probe(c diskCopy, d *disk.Disk) {
+	calls, since, at := m.player.recorders[0].Calls, c.started.Sub(0), c.at.Sub(0)
+	probe := cost.NewProbe(calls, since, at, func(cost.Copy) bool { return true })
+	if probe.Acks == 0 {
+		return
+	}
+	// If the engine cannot serve from the disk, no ack has survived.
+	if delivered, err := m.recoverFrom(c, d); err == nil {
+		probe = cost.NewProbe(calls, since, at, func(k cost.Copy) bool { return delivered[k] })
+	}
+	m.period.Probes = append(m.period.Probes, probe)
+}
+
+// recoverFrom returns all that an engine delivers from d, once every stored lease has ended.
+func (m *meter) recoverFrom(c diskCopy, d *disk.Disk) (map[cost.Copy]bool, error) {
+	p, w := m.player, m.newWorld(c)
 	machine := w.Machine("probe", sim.MachineConfig{
 		Latency: steadyLatency(), WallOffset: c.at.Sub(0) + p.hiding + time.Minute,
 	})
-	machine.ReplaceDisk(c.Durable())
+	machine.ReplaceDisk(d)
 	machine.Disk().SetCapacity(0)
 
 	delivered := map[cost.Copy]bool{}

@@ -71,8 +71,8 @@ func (p *player) work(st *scenario.Step, res *scenario.Result) bool {
 	return true
 }
 
-// volume times the syncs of a node as journaled ext4 on cloud block storage would. A sync writes the
-// file's dirty data. If the file's size has changed, or it is a directory, it then writes the
+// volume times the syncs of a node as journaled ext4 on cloud block storage would. A sync writes
+// the file's dirty data. If the file's size has changed, or it is a directory, it then writes the
 // journal, and then the journal's commit block. Requests overlap, up to the volume's two caps.
 type volume struct {
 	scenario.Disk

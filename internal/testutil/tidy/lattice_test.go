@@ -108,7 +108,8 @@ sim/shrink < sim/storetest # other people's tests import it, and must not build 
 internal/metastore, sim < sim/quorum # the Raft model knows no engine
 cluster/node, sim/quorum < sim/simcluster # a test cluster includes no checker
 internal/textfile < sim/history # it judges any deployment, so it knows neither the engine nor the simulator
-engine, sim, sim/history, server/declare/flagtext < sim/scenario # the language runs nothing
+sim, sim/history < sim/cost # it knows no design
+engine, sim/cost, server/declare/flagtext < sim/scenario # the language runs nothing
 internal/base < sim/model # the reference queue shares only names with the real one
 cluster/node, sim, sim/model, sim/history < sim/check # checkers see the engine through its events and its disk
 server, server/sqs, sim, sim/model < sim/fronts # it translates calls, whichever workload makes them
