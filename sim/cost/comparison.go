@@ -58,6 +58,15 @@ func Summarize(samples []Sample) map[Figure]Spread {
 	for _, s := range samples {
 		maps.Copy(parts, s)
 	}
+	// A run that could not be drained is likely the one that has lost the most.
+	isUndrained := func(s Sample) bool {
+		_, drained := s[Part{Figure: UndoneAcks}]
+		return !drained && s[Part{Figure: Jobs}] > 0
+	}
+	if slices.ContainsFunc(samples, isUndrained) {
+		delete(parts, Part{Figure: Duplicates})
+		delete(parts, Part{Figure: UndoneAcks})
+	}
 	figures := map[Figure]Spread{}
 	for _, f := range labels {
 		if _, found := parts[Part{Figure: f.Figure}]; !found {

@@ -66,6 +66,12 @@ func TestMeasure(t *testing.T) {
 	require.Zero(t, NewProbe(all, 8*time.Millisecond, 9*time.Millisecond, always), "of an earlier process")
 }
 
+func TestUndoneAcksNeedEveryRun(t *testing.T) {
+	drained, undrained := Sample{{Jobs, ""}: 1, {UndoneAcks, ""}: 9}, Sample{{Jobs, ""}: 1}
+	require.Contains(t, Summarize([]Sample{drained}), UndoneAcks)
+	require.NotContains(t, Summarize([]Sample{drained, undrained}), UndoneAcks)
+}
+
 func TestTable(t *testing.T) {
 	sample := func(big, steady, changed float64) Sample {
 		return Sample{
