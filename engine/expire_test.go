@@ -259,6 +259,23 @@ func TestCountExpiredReadsTheBacklog(t *testing.T) {
 	}
 }
 
+// RET-11: a jump of the clock makes earlier messages younger, but not later ones.
+func TestCountExpiredAfterClockJump(t *testing.T) {
+	inHours(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.m.JumpWall(48 * time.Hour)
+		l.sleep(2 * time.Minute)
+		l.send(Message{Topic: "t", Payload: []byte("too late"), Delay: 24 * time.Hour})
+		l.sleep(time.Second)
+		l.call(func(e *core) {
+			got, err := e.CountExpired("t", 0, time.Hour.Milliseconds())
+			require.NoError(t, err)
+			require.Equal(t, private.Expired{Unacked: 1}, got)
+		})
+	})
+}
+
 // Retention is no sign of consumers, but a consume is, and so is an ack from before a restart.
 func TestFanoutOnly(t *testing.T) {
 	for _, tracked := range []bool{false, true} {

@@ -18,11 +18,13 @@ func (p *Partition) CountExpired(r *Retention, retentionMs int64) (x private.Exp
 	if err != nil {
 		return x, err
 	}
-	cutoff := p.View().Shift.Cutoff(r.Clock().Cutoff(retentionMs))
-	if x.End, err = firstSince(log, cutoff); err != nil {
+	clock, shift := r.Clock(), p.View().Shift
+	// A cutoff does not advance evenly: it leaps when it passes a jump of the clock, or a downtime.
+	cutoffIn := func(ms int64) int64 { return shift.Cutoff(clock.Cutoff(retentionMs - ms)) }
+	if x.End, err = firstSince(log, cutoffIn(0)); err != nil {
 		return x, err
 	}
-	x.Unacked, err = p.countUnacked(log, x.End, cutoff, retentionMs)
+	x.Unacked, err = p.countUnacked(log, x.End, retentionMs, cutoffIn)
 	return x, err
 }
 
@@ -42,8 +44,10 @@ func firstSince(log *segment.Log, cutoff int64) (offset int64, err error) {
 }
 
 // countUnacked counts the unsettled offsets of an open partition that are below end, or would
-// expire before they are due. cutoff is the commit time of a record that expires now.
-func (p *Partition) countUnacked(log *segment.Log, end, cutoff, retentionMs int64) (int64, error) {
+// expire before they are due. cutoffIn gives the commit time of a record that expires in ms.
+func (p *Partition) countUnacked(
+	log *segment.Log, end, retentionMs int64, cutoffIn func(ms int64) int64,
+) (int64, error) {
 	sh := p.shared
 	var acks inflight.State
 	var state ledger.State
@@ -71,7 +75,7 @@ func (p *Partition) countUnacked(log *segment.Log, end, cutoff, retentionMs int6
 			return 0, err
 		}
 		waitMs := e.DueMs - state.ClockMs
-		expires := e.Offset < end || (waitMs > 0 && times.atMost(e.Offset) < cutoff+waitMs)
+		expires := e.Offset < end || (waitMs > 0 && times.atMost(e.Offset) < cutoffIn(waitMs))
 		if expires && e.Offset >= log.Oldest() {
 			entries++
 		}
