@@ -36,6 +36,18 @@ func TestAckIsAtRiskUntilItIsSynced(t *testing.T) {
 	}
 }
 
+// No sync follows the ack, so only the fault says when to look.
+func TestAckIsAtRiskUntilTheProcessEnds(t *testing.T) {
+	const acked = "storage --commit-interval 1m; topic t; produce t a; consume t; sleep 1s; ack a; "
+	for _, end := range []string{"sleep 1s", "sleep 1s; power-loss", "sleep 1s; crash; restart"} {
+		require.InDelta(t, 1000, measure(t, acked+end)(cost.TimeAtRisk), 50, end)
+	}
+}
+
+func TestStoredLeavesOutTheReserve(t *testing.T) {
+	require.Less(t, measure(t, "topic t; produce t a; sleep 2s")(cost.Stored), 100.0)
+}
+
 func TestDiskSetsTheLatency(t *testing.T) {
 	const load = "; topic t; load t 1s --rate 10"
 	// A new WAL file grows, so each sync also writes the journal.

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"narad/engine"
@@ -28,6 +29,8 @@ type meter struct {
 	// copies are about gap apart. Whenever there are maxDiskCopies, every other one is dropped.
 	copies []diskCopy
 	gap    time.Duration
+	// kept are the copies from before each fault and from the end. None of them is dropped.
+	kept []diskCopy
 }
 
 const maxDiskCopies = 16
@@ -52,12 +55,13 @@ func (m *meter) end() {
 		return
 	}
 	p := m.player
-	m.copyDisk()
+	m.keepDisk()
 	m.period.End, m.period.After = p.w.Now().Sub(0), p.w.Stats().Calls
 	m.period.Stored = map[string]int64{}
 	for _, n := range p.present() {
 		for _, f := range filesUnder(n.m.Disk(), "data") {
-			if info, _ := n.m.Disk().Stat(f.ino); !f.dir {
+			// The reserve holds no data, and would dwarf the files that do.
+			if info, _ := n.m.Disk().Stat(f.ino); !f.dir && f.path != "data/reserve" {
 				m.period.Stored[cost.KindOf(f.path)] += info.Size
 			}
 		}
@@ -73,7 +77,7 @@ func (m *meter) mayCopyDisk() {
 	if n := len(m.copies); n > 0 && now < m.copies[n-1].at.Add(m.gap) {
 		return
 	}
-	if m.copyDisk(); len(m.copies) == maxDiskCopies {
+	if m.copies = m.appendCopy(m.copies); len(m.copies) == maxDiskCopies {
 		for i := range maxDiskCopies / 2 {
 			m.copies[i] = m.copies[2*i+1]
 		}
@@ -81,11 +85,21 @@ func (m *meter) mayCopyDisk() {
 	}
 }
 
-func (m *meter) copyDisk() {
+// keepDisk is called before each fault and at the end. A design that puts off its syncs has the
+// most at risk then, and mayCopyDisk would never see that.
+func (m *meter) keepDisk() {
+	if m.isRunning() {
+		m.kept = m.appendCopy(m.kept)
+	}
+}
+
+// appendCopy appends a copy of the disk, if there is a single node and it is serving.
+func (m *meter) appendCopy(copies []diskCopy) []diskCopy {
 	p := m.player
 	if n := p.nodes[0]; p.cluster == nil && n.engine != nil {
-		m.copies = append(m.copies, diskCopy{n.m.Disk().Clone(), p.w.Now(), p.startedAt})
+		return append(copies, diskCopy{n.m.Disk().Clone(), p.w.Now(), p.startedAt})
 	}
+	return copies
 }
 
 // costs returns the costs of a finished run, or nil if it has not got through its last step.
@@ -93,7 +107,7 @@ func (m *meter) costs() cost.Sample {
 	if m == nil || m.period.After == nil {
 		return nil
 	}
-	for _, c := range m.copies {
+	for _, c := range slices.Concat(m.copies, m.kept) {
 		// To lose all that is unsynced is not the worst case for a design that overwrites in place.
 		m.probe(c, c.Durable())
 		torn := c.Clone()

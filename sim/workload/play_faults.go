@@ -217,6 +217,7 @@ func (p *player) disarm(which func(*aim) bool) {
 // strike applies a fault. It may run in a task of the node a.by, and does not return if it kills
 // that node's process.
 func (p *player) strike(a *aim) {
+	p.meter.keepDisk()
 	a.res.StruckAt = p.w.Now()
 	for _, n := range a.nodes {
 		a.res.Victims = append(a.res.Victims, n.name)
