@@ -97,12 +97,14 @@ func (e Event) words() string {
 	case event.PumpPutBack:
 		return fmt.Sprintf("the pump has no message for request %d of %s, which stays parked",
 			v.Waiter.Seq, v.Waiter.Topic)
+	case event.Token:
+		return fmt.Sprintf("the wait queue of %s: %s for %s", v.Topic, v.Event.Step, v.Event.Holder)
 	case event.LeaseTableOpened:
-		return fmt.Sprintf("%s is opened: recovered frontier %d, acked ahead %v, high watermark %d",
-			part(v.Key), v.State.Committed, v.State.Ahead, v.HW)
+		return fmt.Sprintf("%s is opened: recovered frontier %d, acked ahead %s, high watermark %d",
+			part(v.Key), v.State.Committed, ranges(v.State.Ahead), v.HW)
 	case event.ConsumerSnapshot:
-		return fmt.Sprintf("the committer snapshots %s: frontier %d, acked ahead %v",
-			part(v.Key), v.State.Committed, v.State.Ahead)
+		return fmt.Sprintf("the committer snapshots %s: frontier %d, acked ahead %s",
+			part(v.Key), v.State.Committed, ranges(v.State.Ahead))
 	case event.Leased:
 		return fmt.Sprintf("offset %d of %s is leased under nonce %s until %v",
 			v.Lease.Offset, part(v.Key), nonce(v.Lease.Nonce), e.instant(v.Lease.Expiry))
@@ -184,8 +186,8 @@ func clusterWords(v any) string {
 		if v.Journal != nil {
 			return fmt.Sprintf("the replica of %v saves its ledger: %d bytes", v.Key, len(v.Journal))
 		}
-		return fmt.Sprintf("the replica of %v saves its acks: frontier %d, acked ahead %v",
-			v.Key, v.Acks.Committed, v.Acks.Ahead)
+		return fmt.Sprintf("the replica of %v saves its acks: frontier %d, acked ahead %s",
+			v.Key, v.Acks.Committed, ranges(v.Acks.Ahead))
 	case event.PhaseChanged:
 		return fmt.Sprintf("%v is now %v", v.Key, v.To)
 	case event.PartitionArrived:
@@ -197,8 +199,8 @@ func clusterWords(v any) string {
 		if v.Find {
 			verb = "look for"
 		}
-		return fmt.Sprintf("the dispatcher asks the owner of %v to %s records %v",
-			keyOf(v), verb, seqsOf(v.Origins))
+		return fmt.Sprintf("the dispatcher asks the owner of %v to %s records %s",
+			keyOf(v), verb, ranges(seqsOf(v.Origins)))
 	case dispatch.CallEnded:
 		if v.Err != nil {
 			return "the dispatcher's call fails: " + v.Err.Error()
@@ -287,6 +289,30 @@ func span(what string, from, to int64) string {
 		return fmt.Sprintf("%s %d", what, from)
 	}
 	return fmt.Sprintf("%ss %d to %d", what, from, to-1)
+}
+
+// maxRanges bounds a list of numbers in a sentence.
+const maxRanges = 12
+
+// ranges lists numbers with consecutive ones joined, as in "[3-5 7]". It only counts those beyond
+// maxRanges.
+func ranges[N ~int64 | ~uint64](numbers []N) string {
+	var parts []string
+	for len(numbers) > 0 && len(parts) < maxRanges {
+		n := 1
+		for n < len(numbers) && numbers[n] == numbers[n-1]+1 {
+			n++
+		}
+		text := fmt.Sprint(numbers[0])
+		if n > 1 {
+			text += fmt.Sprint("-", numbers[n-1])
+		}
+		parts, numbers = append(parts, text), numbers[n:]
+	}
+	if len(numbers) > 0 {
+		parts = append(parts, fmt.Sprintf("and %d more", len(numbers)))
+	}
+	return "[" + strings.Join(parts, " ") + "]"
 }
 
 func part(k engine.Key) string { return fmt.Sprintf("%s/%d", k.Topic, k.Partition) }

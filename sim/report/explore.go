@@ -237,7 +237,7 @@ func (r *Recording) decisive() string {
 		return "No fault was injected, and none is required: no crash, restart, network fault " +
 			"or failing file call."
 	case r.Needed == nil:
-		return fmt.Sprintf("The run has %s, and is too long to try it without each.",
+		return fmt.Sprintf("The run has %s. Only a short run, as from --shrink, is replayed without each fault.",
 			english.Plural(faults, "fault", ""))
 	case r.Needed.Spared["fault"] == "":
 		return fmt.Sprintf("The run has %s from its script or its network settings.",

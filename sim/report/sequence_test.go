@@ -11,6 +11,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/engine/waitqueue"
 	"narad/env"
 	"narad/internal/base"
 	"narad/internal/testutil/testsize"
@@ -82,6 +83,24 @@ func TestWords(t *testing.T) {
 	} {
 		require.Equal(t, want, say(v))
 	}
+	spent := waitqueue.Event{Step: waitqueue.TokenSpent, Holder: "n2"}
+	require.Equal(t, "the wait queue of t: token spent for n2", say(event.Token{Topic: "t", Event: spent}))
+}
+
+func TestLongListsOfOffsetsAreCut(t *testing.T) {
+	say := func(ahead ...base.Offset) string {
+		var v event.ConsumerSnapshot
+		v.State.Ahead = ahead
+		_, list, _ := strings.Cut(Event{Event: workload.Event{Event: v}}.words(), "acked ahead ")
+		return list
+	}
+	require.Equal(t, "[]", say())
+	require.Equal(t, "[3-5 7 9-10]", say(3, 4, 5, 7, 9, 10))
+	var even []base.Offset
+	for i := range base.Offset(1000) {
+		even = append(even, 2*i)
+	}
+	require.Equal(t, "[0 2 4 6 8 10 12 14 16 18 20 22 and 988 more]", say(even...))
 }
 
 const boom = "boom"
