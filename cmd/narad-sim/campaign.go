@@ -174,6 +174,9 @@ func (f *flags) explainSeed(failed *failedSeed) error {
 func (f *flags) summarize(r *results, s campaign.Summary, hashes []string) int {
 	v := r.verdict()
 	v.interrupted = s.Stopped
+	if s.OutOfTime { // a short budget is easily taken for a short sample of all profiles
+		v.what += " of the profile " + string(f.campaign.Profile)
+	}
 	switch {
 	case f.json:
 		json.NewEncoder(os.Stdout).Encode(r)

@@ -20,6 +20,12 @@ const shortLoad = "topic t --partitions 4; load t 1s --rate 50"
 func runCosts(t *testing.T, text, args string) (status int, stdout, stderr string) {
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.WriteFile("s.txt", []byte(strings.ReplaceAll(text, "; ", "\n")), 0o644))
+	return executePrinting(t, append([]string{"run", "s.txt"}, strings.Fields(args)...))
+}
+
+// executePrinting runs a command and returns what it prints, by way of files in the current
+// directory.
+func executePrinting(t *testing.T, args []string) (status int, stdout, stderr string) {
 	capture := func(stream **os.File, name string, into *string) (end func()) {
 		file, err := os.Create(name)
 		require.NoError(t, err)
@@ -35,7 +41,7 @@ func runCosts(t *testing.T, text, args string) (status int, stdout, stderr strin
 	}
 	defer capture(&os.Stdout, "stdout", &stdout)()
 	defer capture(&os.Stderr, "stderr", &stderr)()
-	return execute(append([]string{"run", "s.txt"}, strings.Fields(args)...)), "", ""
+	return execute(args), "", ""
 }
 
 func TestCostsAreTheSameWithAnyWorkers(t *testing.T) {

@@ -209,7 +209,7 @@ func (r *results) writeFailures(to io.Writer) {
 func (r *results) verdict() verdict {
 	v := verdict{what: english.Plural(r.Seeds, "seed", ""), took: seconds(r.Seconds)}
 	if r.Skipped > 0 {
-		v.what = fmt.Sprintf("%d of %d seeds", r.Seeds, r.Seeds+r.Skipped)
+		v.what += fmt.Sprintf(" (%d not run)", r.Skipped)
 	}
 	for _, group := range r.groups() {
 		v.fail(group[0].Replay, shorten(group[0].Group, 80)+" in "+english.Plural(len(group), "seed", ""))

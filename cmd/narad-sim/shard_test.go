@@ -65,6 +65,13 @@ func TestBudgetCompletesAShard(t *testing.T) {
 	require.Equal(t, exitFailed, execute([]string{"merge", dir}))
 }
 
+func TestVerdictSaysWhatWasNotRun(t *testing.T) {
+	t.Chdir(t.TempDir())
+	_, out, _ := executePrinting(t, []string{"--profile", "generated", "--budget", "1ns"})
+	require.Contains(t, out, "ok    1 seed of the profile generated in ")
+	require.Equal(t, "12 seeds (392 not run)", (&results{Seeds: 12, Skipped: 392}).verdict().what)
+}
+
 func TestMergeGroupsFailures(t *testing.T) {
 	id, shards := campaignID{Profile: workload.ClusterProfile, First: 1, Seeds: 6}, map[int]*results{}
 	for i := range 2 {
