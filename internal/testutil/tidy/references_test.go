@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -36,6 +37,13 @@ func (f *file) prose() string {
 // as "page#anchor".
 func (m *module) targets() map[string]bool {
 	known := map[string]bool{}
+	examples, _ := filepath.Glob("../../../docs/examples/*/*_test.go") // modules of their own
+	for _, name := range examples {
+		src, _ := os.ReadFile(name) // without it, a reference to its tests is reported
+		for _, test := range testFunc.FindAllSubmatch(src, -1) {
+			known[string(test[1])] = true
+		}
+	}
 	for _, f := range m.files {
 		for name := f.path; name != ""; _, name, _ = strings.Cut(name, "/") {
 			known[name] = true
