@@ -16,11 +16,16 @@ func BenchmarkLong(b *testing.B) {
 	b.ReportMetric(simulated/b.Elapsed().Seconds(), "sim-s/s")
 }
 
-// BenchmarkNode runs one seed of the default profile.
-func BenchmarkNode(b *testing.B) {
-	for i := range b.N {
-		if r := Run(Options{Seed: uint64(i + 1)}); r.Err != nil {
-			b.Fatal(r.Err)
-		}
+// BenchmarkSeed runs one seed of each main profile. Seeds differ widely, so compare two builds at
+// the same count, as with -benchtime 100x.
+func BenchmarkSeed(b *testing.B) {
+	for _, profile := range []Profile{NodeProfile, ClusterProfile, ReplicasProfile} {
+		b.Run(string(profile), func(b *testing.B) {
+			for i := range b.N {
+				if r := Run(Options{Seed: uint64(i + 1), Profile: profile}); r.Err != nil {
+					b.Fatal(r.Err)
+				}
+			}
+		})
 	}
 }
