@@ -262,6 +262,7 @@ func (s *shell) paste(b block) error {
 		}
 	}
 	got = jobNotice.ReplaceAllString(strings.TrimSuffix(got, end), "")
+	got = progressLine.ReplaceAllString(got, "")
 	if b.mayFail {
 		got = regexp.MustCompile(failed+` \d+\n`).ReplaceAllString(got, "")
 	}
@@ -274,6 +275,8 @@ func (s *shell) paste(b block) error {
 var (
 	// jobNotice is how bash reports a killed job. Interactive shells use other words and moments.
 	jobNotice = regexp.MustCompile(`(?m)^.*: line \d+: +\d+ (Killed|Terminated).*\n`)
+	// progressLine is what narad-sim prints every 15 s, and so only on a busy machine.
+	progressLine = regexp.MustCompile(`(?m)^\d+/\d+ \w+, .*\n`)
 	// variable matches what differs between runs: a time, or the random part of a receipt handle.
 	variable = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:]+Z|("timestamp":|"receipt_handle":"\d+:\d+:)\d+`)
 )
