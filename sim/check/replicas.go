@@ -78,8 +78,10 @@ type sentCopy struct {
 type sightings struct {
 	delivered bool
 	settled   bool // an ack may have succeeded
-	lost      bool // see restores.go
-	repeats   int  // arrivals at a remote child, beyond the first, that no failover explains
+	// unconfirmed is set if the sender has had no response to the last arrival at a remote child.
+	unconfirmed bool
+	lost        bool // see restores.go
+	repeats     int  // arrivals at a remote child, beyond the first, that no failover explains
 }
 
 // New registers a message, unless it is known. It must name its incarnation.
@@ -169,8 +171,9 @@ func (c *Replicas) checkRecord(id int, at place, d *engine.Delivery) error {
 }
 
 // Shipped checks a message that has arrived at a remote child. Another cluster cannot recognize a
-// repeat, so a failure may cause one. A graceful handover must not.
-func (c *Replicas) Shipped(child string, id int, payload []byte) error {
+// repeat, so a failure may cause one. A graceful handover must not. responseLost says that the
+// sender will not learn of this arrival, and so has to send the message again.
+func (c *Replicas) Shipped(child string, id int, payload []byte, responseLost bool) error {
 	if id >= len(c.sent) || string(payload) != string(c.sent[id].Payload) {
 		return model.Violate("INV-01", "nobody produced %.40q", payload)
 	}
@@ -179,13 +182,13 @@ func (c *Replicas) Shipped(child string, id int, payload []byte) error {
 		return model.Violate("REP-03", "message %d was refused, but has reached %s", model.MessageID(id), child)
 	}
 	seen := &m.copies[c.child(child)]
-	if seen.settled && m.allSeen && c.NoFailover && m.ID == "" {
+	if seen.settled && !seen.unconfirmed && m.allSeen && c.NoFailover && m.ID == "" {
 		// Each attempt at the produce may have stored the message.
 		if seen.repeats++; seen.repeats >= m.attempts {
 			return model.Violate("REP-04", "the remote child got message %d again without any failure", model.MessageID(id))
 		}
 	}
-	seen.settled = true
+	seen.settled, seen.unconfirmed = true, responseLost
 	return nil
 }
 

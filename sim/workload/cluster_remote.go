@@ -317,7 +317,7 @@ func (c *remoteCluster) rejects(m remoteMessage) bool {
 func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bool) {
 	if r := c.replicas; r != nil {
 		id, _ := check.MessageID(m.Payload) // the judge compares the whole payload
-		r.verify(r.judge.Shipped(remoteName, id, m.Payload))
+		r.verify(r.judge.Shipped(remoteName, id, m.Payload, responseLost))
 		return
 	}
 	id, copies, err := c.messages.Produced(c.parent, m.Key, m.Payload)
