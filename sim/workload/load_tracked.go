@@ -192,6 +192,11 @@ func (n *node) addAttributes(id int, spec engine.TopicSpec, m *engine.Message) {
 	}
 	if w.Chance(1, 4) {
 		m.Attributes = n.run.drawTyped(id)
+		// A large attribute takes its room from the payload, and the largest payloads leave none.
+		room := max(engine.MaxHeaderBytes/2, engine.MaxPayload-len(m.Payload))
+		if len(m.Attributes) > 0 && len(m.Attributes[0].Value) > room {
+			m.Attributes = nil
+		}
 	}
 	if percent(w, t.Delayed) && !spec.Ordered {
 		m.Delay = n.run.delay(drawDelay(w, t.Horizon))
