@@ -73,6 +73,10 @@ type round struct {
 type rounds struct {
 	brief bool // they serve scrapes; see [Console.nodeReport]
 
+	// viewing is held while a request has a clusterView, whose size grows with the number of topics.
+	// It is never held while waiting for a peer or a client.
+	viewing sync.Mutex
+
 	mu      sync.Mutex // guards the fields below
 	last    round
 	running chan struct{} // closed when the round in progress ends; nil without one
@@ -194,14 +198,17 @@ type clusterView struct {
 	takesDeadLetters map[string]bool // by topic
 }
 
-// clusterView gathers the members' reports for one request.
-func (c *Console) clusterView(r *rounds) *clusterView {
+// withView gathers the members' reports for one request, and passes them to use. Requests take
+// turns, so that only one view of each kind is in memory.
+func (c *Console) withView(r *rounds, use func(*clusterView)) {
 	var view *clusterView
 	if peers := c.peers.Load(); peers != nil {
 		view = c.viewOfPeers(peers, r)
 	} else {
 		view = c.viewOfSingleNode()
 	}
+	r.viewing.Lock()
+	defer r.viewing.Unlock()
 
 	// A round asks only the peers. This node reports on itself for each request.
 	own := c.nodeReport(r.brief)
@@ -216,11 +223,11 @@ func (c *Console) clusterView(r *rounds) *clusterView {
 		view.takesDeadLetters[view.views[i].Topic.DeadLetterTopic] = true
 	}
 	view.samples = len(own.Vitals.History.Accepted)
-	return view
+	use(view)
 }
 
 func (c *Console) viewOfPeers(peers *Cluster, r *rounds) *clusterView {
-	// Other requests share the round, and clusterView modifies this node's entry.
+	// Other requests share the round, and withView modifies this node's entry.
 	members := slices.Clone(r.get(peers, c.config.Node))
 	state := peers.State()
 	view := &clusterView{

@@ -193,8 +193,12 @@ type (
 )
 
 // statusFor builds the response to q. Topics that the user may not read count nowhere.
-func (c *Console) statusFor(q statusQuery, may rights) *status {
-	view := c.clusterView(&c.pages)
+func (c *Console) statusFor(q statusQuery, may rights) (s *status) {
+	c.withView(&c.pages, func(view *clusterView) { s = c.summarize(view, q, may) })
+	return s
+}
+
+func (c *Console) summarize(view *clusterView, q statusQuery, may rights) *status {
 	s := &status{Self: c.config.Node, StepS: rateStep.Seconds(), Samples: view.samples}
 
 	readable := view.readable(may)

@@ -14,13 +14,15 @@ import (
 
 // verdicts judges every topic, for a scrape.
 func (c *Console) verdicts() map[string]health.Verdict {
-	view, all := c.clusterView(&c.scrapes), map[string]health.Verdict{}
-	for i := range view.views {
-		info := &view.views[i].Topic
-		if v := view.verdict(info, view.topic(info, "")); len(v) > 0 {
-			all[info.Name] = v
+	all := map[string]health.Verdict{}
+	c.withView(&c.scrapes, func(view *clusterView) {
+		for i := range view.views {
+			info := &view.views[i].Topic
+			if v := view.verdict(info, view.topic(info, "")); len(v) > 0 {
+				all[info.Name] = v
+			}
 		}
-	}
+	})
 	return all
 }
 

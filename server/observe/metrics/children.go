@@ -10,16 +10,6 @@ import (
 )
 
 var (
-	descChildLag = describe("fanout_lag_messages",
-		"Records in the parent partition not yet copied to the child.", "parent", "child", "partition")
-	descChildDue = describe("fanout_due_lag_seconds",
-		"How long the oldest uncopied record has been due, excluding the child's delay.",
-		"parent", "child", "partition")
-	descChildCopied = describe("fanout_committed_total",
-		"Records copied from this node to the child.", "parent", "child")
-	descChildDropped = describe("fanout_child_dropped_messages",
-		"Records that the parent lost, to retention or corruption, before they were copied.",
-		"parent", "child")
 	descChildRecords = describe("fanout_batch_records", "Records per fan-out batch.")
 	descChildBytes   = describe("fanout_batch_bytes", "Key and payload bytes per fan-out batch.")
 )
@@ -28,10 +18,10 @@ var (
 type childCollector struct {
 	records, bytes *hist
 	fanout         *fanout.Fanout // nil if the node has no fan-out
+	polled         latest[[]fanout.Child]
 
-	mu     sync.Mutex // guards the fields below
+	mu     sync.Mutex // guards counts
 	counts map[link]*childCounts
-	polled []fanout.Child // replaced as a whole, and never modified
 }
 
 // link is a parent topic and one of its children.
@@ -88,10 +78,10 @@ func (c *childCollector) poll() {
 	for _, child := range all {
 		c.add(child.Parent, child.Child, 0, 0) // keeps the series of an idle link
 	}
+	c.polled.set(all)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.polled = all
 	for key, n := range c.counts {
 		if !n.fresh {
 			delete(c.counts, key)
@@ -102,30 +92,67 @@ func (c *childCollector) poll() {
 
 // Describe implements prometheus.Collector.
 func (c *childCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{
-		descChildLag, descChildDue, descChildCopied, descChildDropped, descChildRecords, descChildBytes,
-	} {
-		to <- d
-	}
+	to <- descChildRecords
+	to <- descChildBytes
 }
 
 // Collect implements prometheus.Collector.
 func (c *childCollector) Collect(to chan<- prometheus.Metric) {
 	histogram(to, descChildRecords, c.records)
 	histogram(to, descChildBytes, c.bytes)
-	c.mu.Lock()
-	polled := c.polled
-	for key, n := range c.counts {
-		count(to, descChildCopied, n.copied, key.parent, key.child)
-		count(to, descChildDropped, n.dropped, key.parent, key.child)
-	}
-	c.mu.Unlock()
+}
 
-	for _, child := range polled {
-		for _, p := range child.Partitions {
-			labels := []string{child.Parent, child.Child, strconv.Itoa(int(p.Of.Partition))}
-			gauge(to, descChildLag, float64(p.Lag()), labels...)
-			gauge(to, descChildDue, float64(max(p.AgeMs-child.DelayMs, 0))/1000, labels...)
+// currentCounts copies the counters, so that no event waits for a scrape's client.
+func (c *childCollector) currentCounts() map[link]childCounts {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := make(map[link]childCounts, len(c.counts))
+	for key, n := range c.counts {
+		all[key] = *n
+	}
+	return all
+}
+
+var byLink = []string{"parent", "child"}
+
+var countedLinks = rows[childCounts]{byLink, func(to *textWriter, s *snapshot, visit func(childCounts)) {
+	for key, n := range s.m.children.currentCounts() {
+		to.row(key.parent, key.child)
+		visit(n)
+	}
+}}
+
+// polledCursor is a child's progress in one partition of its parent.
+type polledCursor struct {
+	fanout.Progress
+	child *fanout.Child
+	state *snapshot
+}
+
+var polledCursors = rows[polledCursor]{
+	[]string{"parent", "child", "partition"},
+	func(to *textWriter, s *snapshot, visit func(polledCursor)) {
+		for i := range s.children {
+			child := &s.children[i]
+			for _, p := range child.Partitions {
+				to.row(child.Parent, child.Child, strconv.Itoa(int(p.Of.Partition)))
+				visit(polledCursor{p, child, s})
+			}
 		}
+	},
+}
+
+func childFamilies() []*wideFamily {
+	return []*wideFamily{
+		polledCursors.gauge("fanout_lag_messages", "Records in the parent partition not yet copied to the child.",
+			func(to *textWriter, c polledCursor) { to.gauge(float64(c.Lag())) }),
+		polledCursors.gauge("fanout_due_lag_seconds",
+			"How long the oldest uncopied record has been due, excluding the child's delay.",
+			func(to *textWriter, c polledCursor) { to.gauge(float64(max(c.AgeMs-c.child.DelayMs, 0)) / 1000) }),
+		countedLinks.counter("fanout_committed_total", "Records copied from this node to the child.",
+			func(to *textWriter, n childCounts) { to.count(n.copied) }),
+		countedLinks.counter("fanout_child_dropped_messages",
+			"Records that the parent lost, to retention or corruption, before they were copied.",
+			func(to *textWriter, n childCounts) { to.count(n.dropped) }),
 	}
 }

@@ -12,6 +12,9 @@
 // A topic's counters live in one struct with the topic's lifetime, from which each scrape builds
 // the series. A deleted topic's series therefore disappear, and a late event cannot resurrect them.
 //
+// The metrics that have series for each topic, partition or child are written while they are read
+// (wide.go), so a scrape's memory does not hold them. All others go through Prometheus's registry.
+//
 // Clients cannot create series: every label value is an existing topic's name or comes from a fixed
 // list.
 //

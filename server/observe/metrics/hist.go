@@ -61,7 +61,19 @@ func (h *hist) read() (count uint64, sum float64, buckets map[float64]uint64) {
 		buckets[bound] = count
 	}
 	count += h.counts[len(h.bounds)].Load()
-	return count, float64(h.sum.Load()) * h.scale, buckets
+	return count, h.total(), buckets
+}
+
+// total returns the sum of the observations, in the metric's unit.
+func (h *hist) total() float64 { return float64(h.sum.Load()) * h.scale }
+
+func (h *hist) empty() bool {
+	for i := range h.counts {
+		if h.counts[i].Load() > 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // histCollector exports a node-level histogram.

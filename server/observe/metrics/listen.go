@@ -250,10 +250,10 @@ func (m *Metrics) countLog(key engine.Key, v segment.Event) {
 			p.produced.Add(uint64(v.Records))
 			p.producedBytes.Add(uint64(v.DataBytes))
 			p.flushedBytes.Add(uint64(v.Bytes))
-			p.flush.took(v.Took)
-			if v.Syncs > 0 {
-				p.fsync.took(v.SyncTook / time.Duration(v.Syncs))
-			}
+		}
+		m.node.logCommit.took(v.Took)
+		if v.Syncs > 0 {
+			m.node.logSync.took(v.SyncTook / time.Duration(v.Syncs))
 		}
 	case segment.CommitFailed:
 		m.node.fail(errCommit)

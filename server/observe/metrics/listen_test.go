@@ -3,6 +3,7 @@ package metrics
 import (
 	"context"
 	"fmt"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -108,9 +109,7 @@ func BenchmarkScrape(b *testing.B) {
 	o := fullMetrics(b)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := o.registry.Gather(); err != nil {
-			b.Fatal(err)
-		}
+		o.Handler().ServeHTTP(&discarded{}, httptest.NewRequest("GET", "/metrics", nil))
 	}
 }
 

@@ -3,14 +3,12 @@ package metrics
 import (
 	"cmp"
 	"log/slog"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"narad/engine"
 	"narad/engine/private"
@@ -72,8 +70,9 @@ func (c *Config) SetDefaults() {
 // Metrics holds the series of one node. All methods may be called concurrently.
 type Metrics struct {
 	config   Config
-	registry *prometheus.Registry
-	handler  http.Handler
+	registry *prometheus.Registry // has all metrics but the wide families
+	scrapes  atomic.Int32         // in progress
+	verdicts latest[Verdicts]
 	node     *nodeMetrics
 	peers    *peerMetrics
 	topics   topicTable
@@ -98,27 +97,18 @@ func New(c Config) *Metrics {
 	m.topics.byName = map[string]*topicSeries{}
 	m.requests.byKey = map[requestKey]*requestSeries{}
 	m.children = newChildCollector()
-	m.remotes = newRemoteCollector(m.children)
+	m.remotes = newRemoteCollector()
 
 	m.registry.MustRegister(m.children, m.remotes)
 	m.registry.MustRegister(collectors.NewGoCollector())
 	m.registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	m.registry.MustRegister(m.node.collectors...)
-	m.registry.MustRegister(&topicCollector{m}, &vitalsCollector{m}, &requestCollector{&m.requests})
+	m.registry.MustRegister(&vitalsCollector{m}, &requestCollector{&m.requests})
 	if c.Raft != nil {
 		m.registry.MustRegister(&raftCollector{c.Raft})
 	}
-
-	m.handler = promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
-		ErrorLog:            promLog{c.Logger},
-		MaxRequestsInFlight: 4,
-		EnableOpenMetrics:   true,
-	})
 	return m
 }
-
-// Handler serves the metrics in Prometheus format.
-func (m *Metrics) Handler() http.Handler { return m.handler }
 
 // Counters is the value for engine.Options.Counters.
 func (m *Metrics) Counters() engine.Counters { return counters{m} }
@@ -156,8 +146,3 @@ func (m *Metrics) LogSuppressed(lines int64) { m.node.logSuppressed.Add(float64(
 
 // LogDropped counts log lines that were lost to a full queue.
 func (m *Metrics) LogDropped(lines int64) { m.node.logDropped.Add(uint64(lines)) }
-
-// promLog logs errors of the metrics handler.
-type promLog struct{ logger *slog.Logger }
-
-func (l promLog) Println(v ...any) { l.logger.Warn("metrics could not be collected", "error", v) }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster/fanout"
@@ -125,11 +127,12 @@ func childEvents(o *Metrics) {
 	child := fanout.Child{Parent: "parent", Partitions: []fanout.Progress{{Of: &fanout.Partition{End: 10}}}}
 	child.Child, child.DelayMs = "audit", 1000
 	child.Partitions[0].Next, child.Partitions[0].AgeMs = 7, 2500
-	o.children.polled = []fanout.Child{child}
+	o.children.polled.set([]fanout.Child{child})
 }
 
 func gather(t *testing.T, r *rig) map[string]*dto.MetricFamily {
-	families, err := r.m.registry.Gather()
+	parser := expfmt.NewTextParser(model.LegacyValidation)
+	families, err := parser.TextToMetricFamilies(scrape(r.m, "/metrics", nil).Body)
 	require.NoError(t, err)
 	all := map[string]*dto.MetricFamily{}
 	for _, f := range families {

@@ -10,10 +10,33 @@ import (
 
 const namespace = "narad"
 
+// describe returns the descriptor of a metric in the registry. name omits the namespace.
+func describe(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc(namespace+"_"+name, help, labels, nil)
+}
+
+// count exports one sample of a counter.
+func count(to chan<- prometheus.Metric, d *prometheus.Desc, value uint64, labels ...string) {
+	to <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(value), labels...)
+}
+
+// gauge exports one sample of a gauge.
+func gauge(to chan<- prometheus.Metric, d *prometheus.Desc, value float64, labels ...string) {
+	to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+}
+
+// histogram exports a histogram, unless it is empty.
+func histogram(to chan<- prometheus.Metric, d *prometheus.Desc, h *hist, labels ...string) {
+	if !h.empty() {
+		histCollector{d, h, labels}.Collect(to)
+	}
+}
+
 // nodeMetrics are the series that belong to no topic.
 type nodeMetrics struct {
 	walSync, walRecords, walBytes *hist
 	commitSeconds, commitRecords  *hist
+	logSync, logCommit            *hist
 	retentionRun, tick            *hist
 	trailCache, trailDisk         *hist
 	schemaSeconds                 *hist
@@ -104,6 +127,10 @@ func (m *nodeMetrics) addHists() {
 		"Duration of a commit from the WAL to a partition.", newSeconds(diskBounds))
 	m.commitRecords = m.hist("dispatch_commit_records",
 		"Messages per partition commit.", newCounts(counts))
+	m.logSync = m.hist("storage_fsync_duration_seconds",
+		"Duration of a partition log sync.", newSeconds(diskBounds))
+	m.logCommit = m.hist("storage_flush_duration_seconds",
+		"Duration of a partition log commit: write, sync and read back.", newSeconds(diskBounds))
 	m.retentionRun = m.hist("storage_retention_run_duration_seconds",
 		"Duration of a retention pass over all partitions.", newSeconds(roundBounds))
 	m.tick = m.hist("committer_tick_seconds",

@@ -16,8 +16,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v4"
 
-	"narad/cluster"
-	"narad/cluster/health"
 	"narad/internal/testutil/docgen"
 )
 
@@ -90,15 +88,17 @@ var descriptor = regexp.MustCompile(`fqName: "(narad_\w+)", help: ("(?:[^"\\]|\\
 // allFamilies returns every metric by name.
 func allFamilies(t *testing.T) map[string]family {
 	r, all := workload(t), map[string]family{}
-	topic := r.m.Topics()[0].Topic.Name // nothing in the workload stays stuck for long enough
-	r.m.polled.stuck.found.Store(&[]cluster.StuckMessage{{Topic: topic}, {Topic: topic, Stalls: true}})
-	r.m.WatchVerdicts(func() map[string]health.Verdict { return map[string]health.Verdict{topic: {{}}} })
 	for name, f := range gather(t, r) {
 		var labels []string
 		for _, l := range f.Metric[0].GetLabel() {
 			labels = append(labels, l.GetName())
 		}
 		all[name] = family{strings.ToLower(f.GetType().String()), f.GetHelp(), labels}
+	}
+
+	for _, f := range wideFamilies() { // some are absent unless something is wrong
+		require.NotRegexp(t, `[\\"\n]`, f.help, "it would need escaping")
+		all[f.name] = family{f.kind, f.help, slices.Sorted(slices.Values(f.labels))}
 	}
 
 	// The workload has no other cluster, so it exports nothing about remotes.

@@ -8,16 +8,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"narad/cluster/fanout"
 	"narad/cluster/remote"
 )
 
 // remoteCollector exports the series for remote children, if the node has any remotes.
 type remoteCollector struct {
-	children *childCollector
-	remotes  atomic.Pointer[remote.Remotes]
-	vectors  []*prometheus.MetricVec     // all counters and histograms below
-	gauges   map[string]*prometheus.Desc // by name
+	remotes atomic.Pointer[remote.Remotes]
+	vectors []*prometheus.MetricVec     // all counters and histograms below
+	gauges  map[string]*prometheus.Desc // by name
 
 	requests, errors, resent, wire, body, decrypts, refused *prometheus.CounterVec
 	checks, skipped, rereads, seals, reseals                *prometheus.CounterVec
@@ -26,19 +24,6 @@ type remoteCollector struct {
 
 // remoteGauges lists the gauges. Label names are separated by spaces.
 var remoteGauges = []struct{ name, labels, help string }{
-	{"fanout_remote_state", "parent child partition state", "1 for the cursor's current state."},
-	{
-		"fanout_remote_lag_seconds", "parent child partition",
-		"Age of the oldest record not yet copied to the child.",
-	},
-	{
-		"fanout_remote_retention_headroom_seconds", "parent child partition",
-		"Time until retention may remove the oldest uncopied record.",
-	},
-	{
-		"fanout_remote_last_success_timestamp_seconds",
-		"parent child", "Time at which the remote last accepted records.",
-	},
 	{"remote_rtt_seconds", "remote", "Round-trip time of the last health check."},
 	{"remote_gate_backoff_seconds", "remote", "Backoff between probes; 0 while records are flowing."},
 	{"remote_chunk_bytes_limit", "remote", "Current limit on the size of a request body."},
@@ -54,8 +39,8 @@ var remoteGauges = []struct{ name, labels, help string }{
 	{"remotes_allowlist_configured", "", "1 if remotes.allowed_hosts is set."},
 }
 
-func newRemoteCollector(children *childCollector) *remoteCollector {
-	c := &remoteCollector{children: children, gauges: map[string]*prometheus.Desc{}}
+func newRemoteCollector() *remoteCollector {
+	c := &remoteCollector{gauges: map[string]*prometheus.Desc{}}
 	for _, g := range remoteGauges {
 		c.gauges[g.name] = describe(g.name, g.help, strings.Fields(g.labels)...)
 	}
@@ -176,31 +161,8 @@ func (c *remoteCollector) Collect(to chan<- prometheus.Metric) {
 	set := func(name string, value float64, labels ...string) {
 		gauge(to, c.gauges[name], value, labels...)
 	}
-
-	c.children.mu.Lock()
-	polled := c.children.polled
-	c.children.mu.Unlock()
-	for _, child := range polled {
-		if child.Remote != nil && len(child.Partitions) > 0 {
-			collectRemoteChild(set, m, &child)
-		}
-	}
 	if len(m.List()) > 0 {
 		collectRemotes(set, m)
-	}
-}
-
-func collectRemoteChild(set setGauge, m *remote.Remotes, child *fanout.Child) {
-	success := float64(m.StatusOf(child).LastSuccessAt)
-	set("fanout_remote_last_success_timestamp_seconds", success, child.Parent, child.Child)
-	for _, p := range child.Partitions {
-		labels := []string{child.Parent, child.Child, strconv.Itoa(int(p.Of.Partition))}
-		age := float64(p.AgeMs) / 1000
-		set("fanout_remote_state", 1, append(labels, string(remote.CursorOf(child, p).State))...)
-		set("fanout_remote_lag_seconds", age, labels...)
-		if headroom := m.Headroom(child.Parent, age); headroom != nil {
-			set("fanout_remote_retention_headroom_seconds", *headroom, labels...)
-		}
 	}
 }
 
@@ -221,3 +183,38 @@ func collectRemotes(set setGauge, m *remote.Remotes) {
 		set("remote_credential_age_seconds", float64(time.Now().Unix()-r.Password.SetAt), r.Name)
 	}
 }
+
+// remoteChildFamilies returns the gauges of each remote child.
+func remoteChildFamilies() []*wideFamily {
+	remotesOf := func(c polledCursor) *remote.Remotes { return c.state.m.remotes.remotes.Load() }
+	cursors := polledCursors.where(func(c polledCursor) bool { return c.child.Remote != nil && remotesOf(c) != nil })
+	return []*wideFamily{
+		cursors.gauge("fanout_remote_state", "1 for the cursor's current state.",
+			func(to *textWriter, c polledCursor) {
+				to.gauge(1, string(remote.CursorOf(c.child, c.Progress).State))
+			}, "state"),
+		cursors.gauge("fanout_remote_lag_seconds", "Age of the oldest record not yet copied to the child.",
+			func(to *textWriter, c polledCursor) { to.gauge(float64(c.AgeMs) / 1000) }),
+		cursors.gauge("fanout_remote_retention_headroom_seconds",
+			"Time until retention may remove the oldest uncopied record.",
+			func(to *textWriter, c polledCursor) {
+				if headroom := remotesOf(c).Headroom(c.child.Parent, float64(c.AgeMs)/1000); headroom != nil {
+					to.gauge(*headroom)
+				}
+			}),
+		remoteLinks.gauge("fanout_remote_last_success_timestamp_seconds",
+			"Time at which the remote last accepted records.",
+			func(to *textWriter, s remote.Status) { to.gauge(float64(s.LastSuccessAt)) }),
+	}
+}
+
+// remoteLinks are the remote children that have a cursor on this node.
+var remoteLinks = rows[remote.Status]{byLink, func(to *textWriter, s *snapshot, visit func(remote.Status)) {
+	remotes := s.m.remotes.remotes.Load()
+	for i := range s.children {
+		if child := &s.children[i]; remotes != nil && child.Remote != nil && len(child.Partitions) > 0 {
+			to.row(child.Parent, child.Child)
+			visit(remotes.StatusOf(child))
+		}
+	}
+}}

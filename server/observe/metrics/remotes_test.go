@@ -10,7 +10,7 @@ import (
 )
 
 func TestSeriesEndWithTheirRemote(t *testing.T) {
-	o := &Metrics{remotes: newRemoteCollector(nil)}
+	o := &Metrics{remotes: newRemoteCollector()}
 	link := remote.LinkName{Parent: "p", Child: "c"}
 	after := func(v remote.Event) int {
 		o.ListenRemotes(v)

@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
-	"sync/atomic"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"narad/cluster"
 	"narad/cluster/health"
@@ -15,21 +12,12 @@ import (
 	"narad/engine/private"
 )
 
-var (
-	descStall = describe("partition_stalled_seconds",
-		"How long a plain partition has been at its acked-ahead limit, waiting for one message. "+
-			"Absent until that is longer than the visibility timeout.", byPartition...)
-	descReturned = describe("oldest_returned_message_age_seconds",
-		"Time since the oldest message that consumers have failed or put off was first due. "+
-			"Absent if there is none, or if the topic expires its messages.", byPartition...)
-)
-
 // maxStuck is the most messages that a node names in its status.
 const maxStuck = 10
 
 // stuckWatch finds the messages that stall a partition or never finish.
 type stuckWatch struct {
-	found atomic.Pointer[[]cluster.StuckMessage]
+	found latest[[]cluster.StuckMessage] // sorted by topic
 
 	// These belong to read.
 	stalls     map[engine.Key]stall
@@ -49,7 +37,9 @@ func (w *stuckWatch) read(e *engine.Internals, topics []private.TopicView) {
 		w.returned = findReturned(e, topics)
 		w.nextSearch = began.Add(1000 * time.Since(began))
 	}
-	w.found.Store(new(append(w.findStalls(topics, time.Now()), w.returned...)))
+	found := append(w.findStalls(topics, time.Now()), w.returned...)
+	slices.SortStableFunc(found, func(a, b cluster.StuckMessage) int { return cmp.Compare(a.Topic, b.Topic) })
+	w.found.set(found)
 }
 
 func (w *stuckWatch) findStalls(topics []private.TopicView, now time.Time) (found []cluster.StuckMessage) {
@@ -99,22 +89,29 @@ func findReturned(e *engine.Internals, topics []private.TopicView) (found []clus
 	return found
 }
 
-func (w *stuckWatch) all() []cluster.StuckMessage {
-	if found := w.found.Load(); found != nil {
-		return *found
-	}
-	return nil
+var stuckMessages = rows[cluster.StuckMessage]{
+	byPartition,
+	func(to *textWriter, s *snapshot, visit func(cluster.StuckMessage)) {
+		for _, m := range s.m.polled.stuck.found.get() {
+			if s.m.topics.topic(m.Topic) != nil { // it may have been deleted since
+				to.row(m.Topic, strconv.Itoa(int(m.Partition)))
+				visit(m)
+			}
+		}
+	},
 }
 
-func (w *stuckWatch) collect(to chan<- prometheus.Metric, topics *topicTable) {
-	for _, m := range w.all() {
-		desc := descReturned
-		if m.Stalls {
-			desc = descStall
-		}
-		if topics.topic(m.Topic) != nil { // it may have been deleted since
-			gauge(to, desc, float64(m.Seconds), m.Topic, strconv.Itoa(int(m.Partition)))
-		}
+func stuckFamilies() []*wideFamily {
+	stalls := stuckMessages.where(func(m cluster.StuckMessage) bool { return m.Stalls })
+	returned := stuckMessages.where(func(m cluster.StuckMessage) bool { return !m.Stalls })
+	seconds := func(to *textWriter, m cluster.StuckMessage) { to.gauge(float64(m.Seconds)) }
+	return []*wideFamily{
+		stalls.gauge("partition_stalled_seconds",
+			"How long a plain partition has been at its acked-ahead limit, waiting for one message. "+
+				"Absent until that is longer than the visibility timeout.", seconds),
+		returned.gauge("oldest_returned_message_age_seconds",
+			"Time since the oldest message that consumers have failed or put off was first due. "+
+				"Absent if there is none, or if the topic expires its messages.", seconds),
 	}
 }
 
@@ -125,9 +122,13 @@ func isYoung(s cluster.StuckMessage) bool {
 
 // StuckIn is like [Metrics.Stuck] for one topic, without a limit or an order.
 func (m *Metrics) StuckIn(topic string) (stuck []cluster.StuckMessage) {
-	for _, s := range m.polled.stuck.all() {
-		if s.Topic == topic && !isYoung(s) {
-			stuck = append(stuck, s)
+	all := m.polled.stuck.found.get()
+	i, _ := slices.BinarySearchFunc(all, topic, func(s cluster.StuckMessage, topic string) int {
+		return cmp.Compare(s.Topic, topic)
+	})
+	for ; i < len(all) && all[i].Topic == topic; i++ {
+		if !isYoung(all[i]) {
+			stuck = append(stuck, all[i])
 		}
 	}
 	return stuck
@@ -136,7 +137,7 @@ func (m *Metrics) StuckIn(topic string) (stuck []cluster.StuckMessage) {
 // Stuck returns the messages for the node's status, as of the latest poll: those that stall a
 // partition, and then the oldest.
 func (m *Metrics) Stuck() []cluster.StuckMessage {
-	stuck := slices.DeleteFunc(slices.Clone(m.polled.stuck.all()), isYoung)
+	stuck := slices.DeleteFunc(slices.Clone(m.polled.stuck.found.get()), isYoung)
 	slices.SortStableFunc(stuck, func(a, b cluster.StuckMessage) int {
 		return cmp.Or(cmp.Compare(boolValue(b.Stalls), boolValue(a.Stalls)), cmp.Compare(b.Seconds, a.Seconds))
 	})

@@ -79,7 +79,6 @@ type partSeries struct {
 	expired, expiredBytes     atomic.Uint64 // removed by retention
 	reclaimed, reclaimedBytes atomic.Uint64 // removed once acked
 	flushedBytes              atomic.Uint64
-	fsync, flush              *hist
 	late                      lateness
 }
 
@@ -107,7 +106,7 @@ func (t *topicSeries) failures() uint64 {
 func (t *topicSeries) grow(partitions int32) {
 	parts := append([]*partSeries(nil), *t.parts.Load()...)
 	for int32(len(parts)) < partitions {
-		parts = append(parts, &partSeries{fsync: newSeconds(diskBounds), flush: newSeconds(diskBounds)})
+		parts = append(parts, &partSeries{})
 	}
 	t.parts.Store(&parts)
 }

@@ -4,33 +4,9 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/ledger"
-	"narad/engine/private"
-)
-
-// Series that only tracked topics have.
-var (
-	descDelayed = describe("delayed_messages",
-		"Messages that are not due yet, and have never failed.", byPartition...)
-	descRetrying = describe("retrying_messages",
-		"Messages that have failed, and are waiting for their backoff to end.", byPartition...)
-	descDying = describe("dying_messages",
-		"Messages waiting to be forwarded to the dead-letter topic.", byPartition...)
-	descLedgerFailing = describe("ledger_failing",
-		"1 while the partition's ledger cannot be written.", byPartition...)
-
-	descFailures = describe("message_failures_total",
-		"Nacks, and expired leases that had reached a consumer.", "topic")
-	descDuplicates = describe("duplicates_dropped_total",
-		"Messages not delivered because an earlier one had the same ID.", "topic")
-	descDeadLetters = describe("dead_letters_total",
-		"Messages forwarded from this topic to its dead-letter topic, by reason.", "topic", "reason")
-	descLedgerErrors = describe("ledger_errors_total",
-		"Times that a ledger's background work began to fail, by operation.", "topic", "op")
 )
 
 // The values of the reason and op labels.
@@ -75,24 +51,40 @@ func (m *Metrics) countTracked(topic string, v engine.Event) {
 	}
 }
 
-func (t *trackedSeries) collect(to chan<- prometheus.Metric, topic string) {
-	if !t.exported.Load() {
-		return
-	}
-	count(to, descFailures, t.failures.Load(), topic)
-	count(to, descDuplicates, t.duplicates.Load(), topic)
-	for i, reason := range deadLetterReasons {
-		count(to, descDeadLetters, t.deadLetters[i].Load(), topic, reason.String())
-	}
-	for i, op := range ledgerOps {
-		count(to, descLedgerErrors, t.errors[i].Load(), topic, string(op))
-	}
-}
+// trackedFamilies returns the metrics that only tracked topics have.
+func trackedFamilies() []*wideFamily {
+	topics := countedTopics.where(func(t *topicSeries) bool { return t.tracked.exported.Load() })
+	ledgers := polledPartitions.where(func(p polledPartition) bool { return p.known() && p.topic.Topic.Tracked })
+	return []*wideFamily{
+		ledgers.gauge("delayed_messages", "Messages that are not due yet, and have never failed.",
+			func(to *textWriter, p polledPartition) { to.gauge(float64(p.Delayed - p.Retrying)) }),
+		ledgers.gauge("retrying_messages",
+			"Messages that have failed, and are waiting for their backoff to end.",
+			func(to *textWriter, p polledPartition) { to.gauge(float64(p.Retrying)) }),
+		ledgers.gauge("dying_messages",
+			"Messages waiting to be forwarded to the dead-letter topic.",
+			func(to *textWriter, p polledPartition) { to.gauge(float64(p.Dying)) }),
+		ledgers.gauge("ledger_failing", "1 while the partition's ledger cannot be written; otherwise absent.",
+			func(to *textWriter, p polledPartition) { to.unlessZero(boolValue(p.LedgerFailing)) }),
 
-// collectLedger exports the gauges of a tracked topic's partition.
-func collectLedger(to chan<- prometheus.Metric, p *private.PartitionView, labels ...string) {
-	gauge(to, descDelayed, float64(p.Delayed-p.Retrying), labels...)
-	gauge(to, descRetrying, float64(p.Retrying), labels...)
-	gauge(to, descDying, float64(p.Dying), labels...)
-	gauge(to, descLedgerFailing, boolValue(p.LedgerFailing), labels...)
+		topics.counter("message_failures_total", "Nacks, and expired leases that had reached a consumer.",
+			func(to *textWriter, t *topicSeries) { to.count(t.tracked.failures.Load()) }),
+		topics.counter("duplicates_dropped_total",
+			"Messages not delivered because an earlier one had the same ID.",
+			func(to *textWriter, t *topicSeries) { to.count(t.tracked.duplicates.Load()) }),
+		topics.counter("dead_letters_total",
+			"Messages forwarded from this topic to its dead-letter topic, by reason.",
+			func(to *textWriter, t *topicSeries) {
+				for i, reason := range deadLetterReasons {
+					to.count(t.tracked.deadLetters[i].Load(), reason.String())
+				}
+			}, "reason"),
+		topics.counter("ledger_errors_total",
+			"Times that a ledger's background work began to fail, by operation.",
+			func(to *textWriter, t *topicSeries) {
+				for i, op := range ledgerOps {
+					to.count(t.tracked.errors[i].Load(), string(op))
+				}
+			}, "op"),
+	}
 }

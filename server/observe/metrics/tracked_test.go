@@ -131,7 +131,10 @@ func TestLedgerFailing(t *testing.T) {
 	require.Positive(t, value(t, gather(t, r), unpersisted, "stage=disk"))
 	// RemoveAll takes several steps, between which a checkpoint can reuse the name.
 	require.NoError(t, os.Rename(obstacle, filepath.Join(t.TempDir(), "obstacle")))
-	r.await("narad_ledger_failing", "partition=0 topic=jobs", 0)
+	require.Eventually(t, func() bool {
+		r.poll()
+		return gather(t, r)["narad_ledger_failing"] == nil
+	}, time.Minute, 10*time.Millisecond)
 }
 
 const unpersisted = "narad_committer_oldest_unpersisted_ack_seconds"
