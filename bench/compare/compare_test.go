@@ -21,7 +21,7 @@ import (
 func options(t *testing.T) Options {
 	return Options{
 		Systems: Systems(), Workloads: Workloads(), Clients: []int{16}, Duration: time.Second,
-		Rates: []int{500}, Queues: 100, Rounds: 3, Nodes: 1, Progress: t.Logf,
+		Rates: []int{100}, Queues: 100, Rounds: 3, Nodes: 1, Progress: t.Logf,
 		Restart: RestartOptions{Partitions: 3, StoredMiB: 1, MessageKiB: 32, Rate: 1000, GiveUpAfter: time.Second},
 	}
 }
@@ -100,8 +100,8 @@ func TestSectionPairsRounds(t *testing.T) {
 	for round, rate := range []float64{100, 400, 300} {
 		add("B", row{flow, 16, 0}, round+1, rate, time.Second)
 	}
-	add("A", row{paced, pacedClients, 0}, 1, 100, 4*time.Millisecond)
-	add("B", row{paced, pacedClients, 0}, 1, 100, time.Millisecond)
+	add("A", row{paced, pacedClients, 100}, 1, 100, 4*time.Millisecond)
+	add("B", row{paced, pacedClients, 100}, 1, 100, time.Millisecond)
 	var got []string
 	for _, cells := range o.section([]system{{name: "A"}, {name: "B"}}, samples).Table.Rows {
 		got = append(got, strings.Join(cells[:4], "|"))

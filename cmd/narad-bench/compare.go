@@ -33,16 +33,16 @@ with three, as narad-replicated, nats-replicated and rabbitmq-replicated.
 Workloads, with 1 KiB messages unless noted:
   produce  each client sends a message and waits for the confirmation
   flow     as many consumers as producers; each message is produced, consumed and acked
-  paced    the same at 100 messages per second, with 4 producers and 4 consumers
-  tracked  a flow of 64 in which Narad's topic is tracked
+  paced    the same at each of --rates but 0, with 4 producers and 4 consumers
+  plain    a flow of 64 in which Narad's topic is plain; all others are tracked
   large    a flow of 64 with 64 KiB messages
   topics   a flow of 256 over 100 topics
   fleet    64 producers and a worker for each of --queues, all with their own client, over TLS,
            at each of --rates; Narad's topics have dead letters; only Narad, Redis and NATS
   jobs     the fleet at 500 messages per second, with handlers that take 50 ms
-  keyed    as tracked, and Narad's messages have 1,000 keys; runs only if named
+  keyed    a flow of 64 in which Narad's messages have 1,000 keys; runs only if named
   ordered  as keyed, and Narad's topic is ordered; runs only if named
-  limited  as tracked, with a concurrency that is never reached; runs only if named
+  limited  a flow of 64, with a concurrency that is never reached; runs only if named
   restart  the fleet's first seconds after a start with empty logs, and with full ones after a stop
            and after a kill; runs only if named, and takes about 9 GB of disk for each system
 
@@ -88,7 +88,8 @@ Debian installs them. It does not touch servers that are already running.`,
 	f.StringSliceVar(&o.Systems, "systems", compare.Systems(), "systems to run; a ratio refers to the first that keeps as many copies")
 	f.StringSliceVar(&o.Workloads, "workloads", compare.Workloads(), "workloads to run")
 	f.IntSliceVar(&o.Clients, "clients", []int{1, 16, 64, 256}, "numbers of producers, in produce and flow")
-	f.IntSliceVar(&o.Rates, "rates", []int{500, 1000, 0}, "messages per second, in fleet; 0 is as fast as possible")
+	f.IntSliceVar(&o.Rates, "rates", []int{100, 500, 1000, 0},
+		"messages per second, in paced and fleet; 0 is as fast as possible")
 	f.IntVar(&o.Queues, "queues", 100, "number of queues, in fleet and restart")
 	f.IntVar(&o.Restart.Partitions, "restart-partitions", 3, "partitions of each queue, in restart")
 	f.IntVar(&o.Restart.StoredMiB, "restart-mib", 16, "MiB stored in each partition before a restart")
