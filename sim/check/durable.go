@@ -593,7 +593,8 @@ func (ck *durableChecker) durablySettled(p *partition) {
 	if (open || ck.serves(p)) && (saved.Committed >= 0 || len(saved.Ahead) > 0) {
 		ck.failPart(p, ck.recovery.survivesStop(p, saved))
 	}
-	if file := p.directory() + "/" + committer.AheadFile; !ck.inPredecessor(p) {
+	file := p.directory() + "/" + committer.AheadFile
+	if ck.expected.isThere(file) && !ck.inPredecessor(p) {
 		ck.survives("COM-31", "engine stopped", file, 0, wholeFile)
 	}
 }
