@@ -37,6 +37,9 @@ func (n *Node) ProduceBatch(topic string, messages []engine.Message) error {
 	return n.produce(func() error { return n.Engine.ProduceBatch(topic, messages) })
 }
 
+// IsLone is the engine's method of that name.
+func (n *Node) IsLone(messages []engine.Message) bool { return n.Engine.IsLone(messages) }
+
 // NewMessageID is [engine.Engine.NewMessageID].
 func (n *Node) NewMessageID() string { return n.Engine.NewMessageID() }
 

@@ -47,8 +47,8 @@ func (e *Engine) Close() error { return e.core.Close() }
 
 // Produce durably stores a message. When it returns nil, the message has been fsynced and survives
 // any crash or power loss (WAL-02). Concurrent calls share one fsync. Consumers see the message
-// shortly afterwards, once it has been dispatched to its partition (WAL-04). Produce does not
-// retain m's buffers, so the caller may reuse them when it returns.
+// once it has been dispatched to its partition (WAL-04), which on a quiet tracked topic can be
+// before Produce returns. Produce does not retain m's buffers, so the caller may reuse them.
 //
 // After an error that matches [ErrOutcomeUnknown], the message may or may not be stored, and a
 // retry can store it twice unless it has a [Message.ID]. That happens if the WAL fails

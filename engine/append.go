@@ -156,7 +156,7 @@ func (a *walAppend) commit(delayed bool) (durable int, err error) {
 		return 0, produceError(err)
 	}
 
-	first, err := in.appendDelayed(a.records, delayed, a.nowMs)
+	first, err := a.append(delayed)
 	if err == nil {
 		a.reportAccepted(first, len(a.records))
 		return len(a.records), nil
@@ -168,17 +168,27 @@ func (a *walAppend) commit(delayed bool) (durable int, err error) {
 	return durable, produceError(err)
 }
 
+// append makes the records durable, and returns the sequence number of the first.
+func (a *walAppend) append(delayed bool) (first uint64, err error) {
+	if !delayed {
+		if seq, taken, err := a.commitLone(); taken {
+			return seq, err
+		}
+	}
+	return a.ingress.appendDelayed(a.records, delayed, a.nowMs)
+}
+
 // reportAccepted announces the groups that lie wholly within the durable records. first is the WAL
 // sequence number of the first record.
 func (a *walAppend) reportAccepted(first uint64, durable int) {
 	in := a.ingress
-	begin := 0
+	begin, now := 0, in.env.Now()
 	for _, g := range a.groups {
 		if g.end > durable {
 			return
 		}
 		if g.topic.settings.Load().Tracked {
-			g.topic.noteAccepted(first + uint64(g.end))
+			g.topic.noteAccepted(first+uint64(g.end), now)
 		}
 		g.topic.noteLogged(first+uint64(g.end), a.records[begin:g.end])
 		g.topic.accepted()

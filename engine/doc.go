@@ -65,7 +65,8 @@
 //
 // Steps 1 and 2 are the buffered path. A produce to a replicated topic takes the direct path
 // instead: it bypasses the WAL, and returns once a majority of the replicas has the message. So
-// does one to an ordered topic, which returns once the message is in its partition log.
+// does one to an ordered topic, which returns once the message is in its partition log. For a lone
+// message of a tracked topic, step 2 comes before the fsync of step 1, and replaces it (lone.go).
 //
 // # Tracked topics
 //

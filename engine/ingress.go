@@ -23,10 +23,11 @@ import (
 // partitions. They enter the WAL in append.go, and leave it in dispatch.go.
 type ingress struct {
 	*resources
-	catalog    *catalog
-	wal        *wal.Log
-	dispatcher *dispatch.Dispatcher
-	delays     delayStarts
+	catalog     *catalog
+	wal         *wal.Log
+	walOpenedAt uint64 // its end at this start
+	dispatcher  *dispatch.Dispatcher
+	delays      delayStarts
 }
 
 // Ingress returns the state of the WAL. It does not block on I/O.
@@ -57,14 +58,18 @@ func (r *resources) isProvisional() bool {
 }
 
 // mayResend reports whether this node's WAL could resend records below a ceiling, even after a
-// power loss. A ceiling beyond the end of the WAL predates a restore: those records are gone, and
-// the checkpoint might never reach it.
+// power loss. A ceiling beyond the end of the WAL covers records that a restore, or for deferred
+// ones a crash, has removed. The checkpoint might never reach it, so only the records that the WAL
+// had at this start count.
 func (in *ingress) mayResend(c record.Ceiling) bool {
 	_, durable := in.wal.Checkpoint()
 	if in.wal.Origin(durable).Source() != c.Source {
 		return false // the ceiling is for another WAL
 	}
-	return durable < c.Next && c.Next <= in.wal.Next()
+	if c.Next > in.wal.End() {
+		return durable < in.walOpenedAt
+	}
+	return durable < c.Next
 }
 
 // Stalled reports whether the disk is stalled; see Options.Stalled.
@@ -149,6 +154,7 @@ func (in *ingress) openWAL(mark *statefile.CleanMark) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", statefile.WALDir, err)
 	}
+	in.walOpenedAt = in.wal.Next()
 	return nil
 }
 

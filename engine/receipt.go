@@ -6,6 +6,7 @@ import (
 
 	"narad/engine/internal/partition"
 	"narad/engine/private"
+	"narad/env"
 	"narad/internal/phrase"
 )
 
@@ -103,7 +104,8 @@ func (e *core) FlushDispatch(topic string) {
 }
 
 // noteAccepted raises t.acceptedEnd to a WAL sequence number.
-func (t *topic) noteAccepted(end uint64) {
+func (t *topic) noteAccepted(end uint64, now env.Instant) {
+	t.acceptedAt.Store(int64(now))
 	for old := t.acceptedEnd.Load(); old < end; old = t.acceptedEnd.Load() {
 		t.acceptedEnd.CompareAndSwap(old, end)
 	}

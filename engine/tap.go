@@ -72,7 +72,7 @@ func (e *core) Senders() (routing.Senders, error) {
 	defer e.gate.Leave()
 	_, durable := e.wal.Checkpoint()
 	report := routing.Senders{
-		WAL:     routing.Sender{Source: e.wal.Origin(durable).Source(), Floor: durable, End: e.wal.Next()},
+		WAL:     routing.Sender{Source: e.wal.Origin(durable).Source(), Floor: durable, End: e.wal.End()},
 		Spilled: e.dispatcher.SpillFloors(),
 	}
 	// This replica may not know yet which children delete acked messages, so all are reported.

@@ -141,3 +141,37 @@ func TestBatchInRound(t *testing.T) {
 		require.Equal(t, 200, s.get("/v1/topics/orders/consume?wait=10s").status)
 	}
 }
+
+// slowLone is a queue to which every message is lone, and whose produces call before.
+type slowLone struct {
+	broker.Queue
+	before func()
+}
+
+func (slowLone) IsLone([]engine.Message) bool { return true }
+
+func (q slowLone) Produce(m engine.Message) error {
+	q.before()
+	return q.Queue.Produce(m)
+}
+
+// Lone messages wait for their partitions side by side, and not in a round that others wait for.
+func TestLoneProducesLeaveTheRound(t *testing.T) {
+	s := newServed(t, settings{})
+	s.topic(`"name":"jobs","tracked":true`)
+	reached, release := make(chan struct{}, 100), make(chan struct{})
+	inRound := hookedRounds{s.queue.Queue, func([][]engine.Message) { t.Error("stored in a round") }}
+	s.queue.Queue = slowLone{inRound, func() {
+		reached <- struct{}{}
+		<-release
+	}}
+	var waiting []*bufio.Reader
+	for range 3 {
+		waiting = append(waiting, sendUntil(t, s, post("/v1/topics/jobs/produce", "1"), reached))
+	}
+	close(release)
+	for _, from := range waiting {
+		resp, _ := responded(t, from, "POST")
+		require.Equal(t, 202, resp.StatusCode)
+	}
+}

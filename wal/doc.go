@@ -106,6 +106,8 @@
 // A separate task syncs the checkpoint and removes the segments below it. Readers use their own
 // file handles and never read past the durable end.
 //
+// [Log.Defer] puts a record in the open batch without causing a sync (deferred.go).
+//
 // # Crash safety
 //
 // The steps of each operation, and what a crash after a given step leaves behind:

@@ -17,6 +17,8 @@ func (d *Dispatcher) dueAt(q *sendQueue, now env.Instant) env.Instant {
 		return env.Forever // run is woken when a commit ends or the spill log resumes the queue
 	case q.failing:
 		return q.retryAt
+	case d.hasLone(q):
+		return always
 	}
 	g := gathered{
 		awaited: q.dest.Awaited(now),
@@ -160,6 +162,7 @@ func (d *Dispatcher) commitDone(q *sendQueue, s *commitBatch, err error) {
 	d.reviewLag(q, err, now)
 	d.change(q, func() { d.endCommit(q, s, err, now) })
 
+	d.wakeLone(q)
 	if q.paused {
 		q.spill.wake.Unpark() // the spill log is waiting for this commit in pauseQueue
 	}

@@ -82,6 +82,7 @@ type Dispatcher struct {
 	queued int // queued records, excluding queues with a hung commit
 	bytes  int // size of those records
 
+	lone   []*loneCall // the producers that wait for commits
 	window window
 	pacing pacing
 	audit  invariant.Audit
@@ -160,7 +161,8 @@ func (d *Dispatcher) Stop() {
 	d.halted.Set()
 	d.Wake()
 	d.tasks.Wait()
-	d.storeCheckpoint()
+	_ = d.log.Sync(d.log.End()) // the deferred records were durable elsewhere, or not accepted
+	d.storeCheckpoint(d.log.Next())
 }
 
 // run is the main loop. Each round reads the WAL into the queues, stores the checkpoint, and starts
@@ -192,7 +194,7 @@ func (d *Dispatcher) run() {
 // readAndCheckpoint reads the WAL and stores the checkpoint, the latter even if the read fails.
 func (d *Dispatcher) readAndCheckpoint() (more bool, err error) {
 	more, readErr := d.read()
-	checkpointErr := d.storeCheckpoint()
+	checkpointErr := d.storeCheckpoint(d.reader.fresh.Position())
 	if readErr != nil {
 		return more, readErr
 	}
@@ -246,9 +248,10 @@ func (d *Dispatcher) checkpoint() uint64 {
 	return d.window.base
 }
 
-// storeCheckpoint advances the WAL's checkpoint to the lowest record that is still needed.
-func (d *Dispatcher) storeCheckpoint() error {
-	seq := d.lowestNeeded()
+// storeCheckpoint advances the WAL's checkpoint to the lowest record that is still needed, but not
+// beyond unread, because lone records are done before they are written and read.
+func (d *Dispatcher) storeCheckpoint(unread uint64) error {
+	seq := min(d.lowestNeeded(), unread)
 	if stored, _ := d.log.Checkpoint(); seq == stored {
 		return nil
 	}
@@ -324,7 +327,7 @@ func (d *Dispatcher) FlushTo(end uint64, until env.Instant) bool {
 // are none. Backlog does no I/O.
 func (d *Dispatcher) Backlog(ignore func(SpillLog) bool) int64 {
 	done := d.lowestNeeded() // read first, because a message is spilled before it is marked done
-	n := int64(d.log.Next() - done)
+	n := int64(max(d.log.Next(), done) - done)
 	for _, s := range d.SpillLogs() {
 		if ignore == nil || !ignore(s) {
 			n += max(s.Messages, 1) // the size of a log from a previous run may be unknown

@@ -43,7 +43,8 @@
 // node (hung.go). Partitions that are failing, or whose node has a hung commit, leave some slots to
 // the others.
 //
-// Commits linger to form larger batches when that does not hurt consumers (pacing.go).
+// Commits linger to form larger batches when that does not hurt consumers (pacing.go). On a quiet
+// node, a record can be committed before the WAL has written it (lone.go).
 //
 // # The checkpoint
 //

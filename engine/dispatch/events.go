@@ -57,6 +57,12 @@ type (
 		Key     Key
 		Records int
 	}
+	// LoneDelayed reports that the commit of a lone record has failed or is slow, so that its
+	// producer waits for the WAL instead.
+	LoneDelayed struct {
+		Key Key
+		Seq base.Seq
+	}
 	// DestinationBehind reports that a destination's messages are being skipped, starting at Seq,
 	// because it is failing, hung or has a full queue. They stay in the WAL and are reread later.
 	DestinationBehind struct {
@@ -207,6 +213,9 @@ func (DestinationBehind) IsEvent() {}
 
 // IsEvent implements [Event].
 func (DestinationCaughtUp) IsEvent() {}
+
+// IsEvent implements [Event].
+func (LoneDelayed) IsEvent() {}
 
 // IsEvent implements [Event].
 func (RecordHeld) IsEvent() {}

@@ -34,6 +34,7 @@ type sendQueue struct {
 	skipped  []uint64 // ascending
 
 	latency time.Duration // moving average of commit latency; 0 before the first success
+	took    time.Duration // by the last commit that succeeded
 	listed  bool          // in Dispatcher.waiting
 
 	// The commit in flight, if inFlight is not 0.
@@ -167,6 +168,7 @@ func (q *sendQueue) succeeded(took time.Duration) {
 	q.failing = false
 	q.backoff = 0
 
+	q.took = took
 	took = max(took, 1) // a latency of 0 means unknown
 	if q.latency == 0 {
 		q.latency = took

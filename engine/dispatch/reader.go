@@ -81,7 +81,7 @@ func (d *Dispatcher) passDamage(from uint64) {
 	if next := d.reader.fresh.Position(); next > from {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.window.passTo(next)
+		d.window.passTo(max(next, d.window.end()))
 	}
 }
 
@@ -92,7 +92,9 @@ func (d *Dispatcher) placeRun(seq uint64, payload []byte, limit int) (placed int
 	defer d.mu.Unlock()
 	now := d.now()
 	for ok := true; ok; seq, payload, ok = d.reader.fresh.Buffered() {
-		d.place(seq, payload, now)
+		if seq >= d.window.end() { // otherwise it is a lone record, which has its place
+			d.place(seq, payload, now)
+		}
 		placed++
 		room = d.mayRead()
 		if !room || placed == limit {
@@ -169,7 +171,7 @@ func newPending(seq uint64, rec record.Produce, now env.Instant) pending {
 func (d *Dispatcher) readSkipped() (more bool, err error) {
 	for range readChunk {
 		seq, ok := d.nextSkipped()
-		if !ok {
+		if !ok || seq >= d.log.Next() { // a lone record may not be durable yet
 			return false, nil
 		}
 		payload, err := d.reader.reread(seq, d.checkpoint())

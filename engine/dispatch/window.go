@@ -20,6 +20,9 @@ func (w *window) size() int { return w.committed.Len() }
 // end returns the first record that has not been read.
 func (w *window) end() uint64 { return w.base + uint64(w.size()) }
 
+// isDone reports whether a record that has been read is done.
+func (w *window) isDone(seq uint64) bool { return seq < w.base || w.committed.Items()[seq-w.base] }
+
 // add notes that a record was read.
 func (w *window) add(seq uint64) {
 	w.passTo(seq)

@@ -79,7 +79,8 @@ func (c *Call) prepareMixed(m *engine.Message) error {
 func (c *Call) FinishMixed() {
 	p := &c.produce
 	if !p.grouped {
-		c.b.StoreGroup(1, func(int) *Call { return c })
+		c.leaveIfLone()
+		c.b.storeTogether(1, func(int) *Call { return c })
 	}
 	for i, err := range p.results {
 		if errors.Is(err, engine.ErrTopicChanged) {

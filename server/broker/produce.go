@@ -32,6 +32,7 @@ type produceState struct {
 	assigned []int // the messages of a batch whose IDs are not the client's
 	grouped  bool  // StoreGroup has tried to store them, with the result err
 	err      error
+	lone     bool // StoreGroup has left it, because it will wait for its partition
 
 	mixed   bool    // prepared is a mixed batch, which has results instead of err
 	results []error // one for each message
@@ -173,6 +174,7 @@ func (c *Call) FinishProduce() (id string, err error) {
 		err = rejected.Err // the client sent no batch
 	}
 	if !p.grouped {
+		c.leaveIfLone()
 		err = c.b.queue.Produce(p.prepared[0])
 	}
 	for errors.Is(err, engine.ErrTopicChanged) {
@@ -206,7 +208,35 @@ var groups = sync.Pool{New: func() any { return new(group) }}
 // StoreGroup stores the prepared messages of n calls with one append. call returns the i-th of
 // them. Each call learns its own result from [Call.FinishProduce], [Call.FinishBatch] or
 // [Call.FinishMixed].
+//
+// If there are only a few lone messages, StoreGroup leaves them to those methods. Each then waits
+// for its own partition, beside the others and without holding up the front.
 func (b *Broker) StoreGroup(n int, call func(i int) *Call) {
+	allLone := n <= maxLoneGroup
+	for i := 0; allLone && i < n; i++ {
+		allLone = b.queue.IsLone(call(i).produce.prepared)
+	}
+	if !allLone {
+		b.storeTogether(n, call)
+		return
+	}
+	for i := range n {
+		call(i).produce.lone = true
+	}
+}
+
+// maxLoneGroup is the number of produces that can coincide by chance on a quiet node.
+const maxLoneGroup = 3
+
+// leaveIfLone precedes the produce of a message that StoreGroup has left.
+func (c *Call) leaveIfLone() {
+	if c.produce.lone {
+		c.client.Detach()
+	}
+}
+
+// storeTogether is StoreGroup without the exception for lone messages.
+func (b *Broker) storeTogether(n int, call func(i int) *Call) {
 	g := groups.Get().(*group)
 	defer groups.Put(g)
 	g.batches = g.batches[:0]
@@ -300,6 +330,7 @@ func (c *Call) FinishBatch() error {
 	topic := p.prepared[0].Topic
 	err := p.err
 	if !p.grouped {
+		c.leaveIfLone()
 		err = c.b.queue.ProduceBatch(topic, p.prepared)
 	}
 	for errors.Is(err, engine.ErrTopicChanged) {

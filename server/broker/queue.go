@@ -40,6 +40,7 @@ type Node interface {
 type Messages interface {
 	Produce(m engine.Message) error
 	ProduceEach(batches [][]engine.Message, errs []error)
+	IsLone(messages []engine.Message) bool
 	ProduceBatch(topic string, messages []engine.Message) error
 	Originals(messages []engine.Message) ([]private.Placed, error)
 	Consume(r *private.ConsumeRequest) (*engine.Delivery, error)

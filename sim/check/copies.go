@@ -26,12 +26,12 @@ type copyChecker struct{ *Node }
 // storage tracks how one partition's records were stored.
 type storage struct {
 	seqs    map[int64]uint64 // WAL sequence numbers of confirmed commits, by offset
-	waiting map[int64]bool   // visible offsets awaiting confirmation
+	waiting map[int64]int64  // visible offsets awaiting confirmation, with the task that wrote each
 	failed  bool             // a commit failed since the log was opened
 }
 
 func newStorage() storage {
-	return storage{seqs: map[int64]uint64{}, waiting: map[int64]bool{}}
+	return storage{seqs: map[int64]uint64{}, waiting: map[int64]int64{}}
 }
 
 // seeStored handles an event of the partition's log.
@@ -42,7 +42,7 @@ func (ck *copyChecker) seeStored(p *partition, v segment.Event) {
 		s.failed = true
 	case segment.Committed:
 		for o := v.Base; o < v.Next; o++ {
-			s.waiting[o] = true
+			s.waiting[o] = ck.World.Current().ID()
 		}
 	case segment.Recovered:
 		if v.Next > p.model.HW && p.opened == ck.run && !s.failed {
@@ -107,6 +107,15 @@ func (ck *copyChecker) recognised(p *partition, v dispatch.Recognised) {
 	delete(p.stored.waiting, v.Offset)
 	p.stored.seqs[v.Offset] = v.Seq
 	ck.log.storedAs[v.Seq] = location{p, v.Offset}
+}
+
+// splitFailed handles a batch whose rerouted part is stored, but whose other part could not be
+// spilled. The dispatcher reports no commit then, but knows of it, and asks before it sends again.
+func (ck *copyChecker) splitFailed() {
+	task := ck.World.Current().ID()
+	for _, p := range ck.order {
+		maps.DeleteFunc(p.stored.waiting, func(_, by int64) bool { return by == task })
+	}
 }
 
 // allConfirmed checks after a graceful stop that the dispatcher knows about every stored record.

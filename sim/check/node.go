@@ -350,8 +350,7 @@ func (n *Node) see(v engine.Event) {
 		n.latchedIn, n.namesLatchedIn = n.run, n.run
 		n.Goal("a failed directory sync latched the disk")
 	case event.Accepted:
-		n.checked[acceptCheck]++
-		n.fail(n.log.accepted(v.Seq))
+		n.checkAccepted(v)
 		n.accepted = append(n.accepted, v)
 		n.acceptedFor(v)
 	case event.WAL:
@@ -394,6 +393,10 @@ func (n *Node) see(v engine.Event) {
 		n.refuseAll(v.Topic.Name, false)
 	case dispatch.DestinationHung:
 		n.Goal("a hung commit gave up its slot")
+	case dispatch.SpillFailed:
+		n.copies.splitFailed()
+	case dispatch.LoneDelayed:
+		n.Goal("RTY-18 switch")
 	case dispatch.DestinationBehind:
 		n.Goal("records of one destination were passed over")
 	case event.WaiterJoined, event.WaiterLeft, event.WaiterServed, event.PumpPass, event.PumpPutBack:
@@ -413,6 +416,9 @@ func (n *Node) committedTo(key engine.Key, id base.Incarnation) *partition {
 
 func (n *Node) seeWAL(v wal.Event) {
 	n.seeLatch(v)
+	if v, ok := v.(wal.Recovered); ok {
+		n.forgetFrom(v.Next)
+	}
 	err := n.log.see(v, n.now())
 	n.fail(err)
 }

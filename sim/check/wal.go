@@ -1,13 +1,17 @@
 package check
 
 import (
+	"maps"
+
+	"narad/engine/event"
 	"narad/sim/model"
 	"narad/wal"
 )
 
 // This file checks the order of the steps that take a message through a node's WAL (INV-03):
 //
-//   - A record is synced before it gets its 202.
+//   - A record is synced before it gets its 202. For a tracked topic it is enough that the
+//     checkpoint may pass it.
 //   - The checkpoint, from which the dispatcher resumes after a restart, passes a record only once
 //     that is committed to its partition, spilled, or discarded with its topic.
 //   - A segment is removed only once the durable checkpoint has passed all its records.
@@ -65,7 +69,41 @@ func (s *walShadow) crashed(power bool) {
 	}
 }
 
-// accepted checks a produce that is about to get a 202.
+// isLone reports whether a record is done although the WAL has not synced it.
+func (s *walShadow) isLone(seq uint64) bool {
+	return seq >= s.durable && (seq < s.prefix || s.confirmed[seq])
+}
+
+// checkAccepted checks a produce that is about to get a 202.
+func (n *Node) checkAccepted(v event.Accepted) {
+	n.checked[acceptCheck]++
+	isTracked := n.cycle.known[topicKey{v.Key.Topic, v.Incarnation}].topic.Tracked
+	if isTracked && n.log.isLone(v.Seq) {
+		n.Goal("RTY-18")
+		return
+	}
+	n.fail(n.log.accepted(v.Seq))
+}
+
+// forgetFrom forgets the lone records that a recovered WAL lacks. Others will get their numbers.
+func (n *Node) forgetFrom(next uint64) {
+	if n.log.prefix > next {
+		n.Goal("RTY-18 crash")
+	}
+	n.log.prefix = min(n.log.prefix, next)
+	deleteFrom(n.log.confirmed, next)
+	deleteFrom(n.log.storedAs, next)
+	deleteFrom(n.cycle.recordOf, next)
+	deleteFrom(n.cycle.discarded, next)
+	deleteFrom(n.reroutes.state.homes, next)
+	deleteFrom(n.spill.state.done, next)
+}
+
+func deleteFrom[V any](records map[uint64]V, next uint64) {
+	maps.DeleteFunc(records, func(seq uint64, _ V) bool { return seq >= next })
+}
+
+// accepted checks a 202 that relies on the WAL.
 func (s *walShadow) accepted(seq uint64) error {
 	s.acceptedEnd = max(s.acceptedEnd, seq+1)
 	if seq >= s.durable { // WAL-01, WAL-02

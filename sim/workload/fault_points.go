@@ -45,6 +45,7 @@ var points = []string{
 	"consume: wait for several topics over, still watching",
 	"dispatch: batch packed, not sent",
 	"dispatch: commit returned, not recorded",
+	"dispatch: lone record queued, not committed",
 	"dispatch: spill log found empty, queue not paused",
 	"engine: acked, not reported",
 	"engine: consumer state read, lease table not stored",

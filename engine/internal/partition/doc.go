@@ -92,8 +92,8 @@
 //     [Partition.IsRefused], [IsRefusal], [IsTransient]
 //
 // The dispatcher and direct produces:
-//   - to store records: [Partition.Commit], or with replicas [Partition.Proposal], [Shared.Groups],
-//     [Hurry], [Shared.AwaitProposed]
+//   - to store records: [Partition.Commit], [Partition.IsLogOpen], or with replicas
+//     [Partition.Proposal], [Shared.Groups], [Hurry], [Shared.AwaitProposed]
 //   - to deduplicate: [DedupOf], [Partition.FindOriginals]
 //
 // A consume:
