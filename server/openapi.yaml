@@ -1724,7 +1724,7 @@ components:
         kept:
           type: array
           items: {$ref: "#/components/schemas/QuarantinedCopy"}
-          description: "The first 100 files and directories of any kind that the node keeps for its operator, as `narad salvage` lists them. Up to 30 s old."
+          description: "The first 100 files and directories of any kind that the node keeps for its operator, as `narad salvage` lists them. With thousands of topics, it may be a few minutes old."
         scrub: {$ref: "#/components/schemas/ScrubStatus"}
         moves: {type: array, items: {$ref: "#/components/schemas/MoveProgress"}}
     ScrubStarted:

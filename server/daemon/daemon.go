@@ -105,6 +105,7 @@ type daemon struct {
 	startup      *startupServer
 	opsStartup   *startupServer // nil without a metrics listener
 	watchdog     watchdog
+	kept         keptData
 	port         *tcp.Port       // nil on a single node
 	certificates *certs.Reloader // nil: no mutual TLS
 	clientCerts  *certs.Reloader // nil: clients use plain HTTP
@@ -374,6 +375,8 @@ func (n *daemon) openBroker() (err error) {
 	}
 	n.onClose("the data directory was not closed cleanly, so acked messages may be delivered again",
 		n.node.Close)
+	n.kept.start(n.searchKept)
+	n.onStop(n.kept.stop)
 	n.observePeers()
 	n.observer.WatchRemotes(n.node.Remotes)
 	n.observer.Metrics.WatchChildren(n.node.Fanout)

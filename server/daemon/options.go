@@ -24,6 +24,12 @@ var levels = map[string]record.Level{
 
 var codecs = map[string]record.Codec{"none": record.CodecNone, "zstd": record.CodecZstd}
 
+// listenToEngine is the engine's listener.
+func (n *daemon) listenToEngine(v engine.Event) {
+	n.observer.Listen(v)
+	n.kept.listen(v)
+}
+
 // engineOptions returns the engine's options from the configuration.
 func (n *daemon) engineOptions() engine.Options {
 	s := n.config.Storage
@@ -44,7 +50,7 @@ func (n *daemon) engineOptions() engine.Options {
 		LedgerEntries:         cmp.Or(s.LedgerEntries, n.memory.ledger),
 		DedupEntries:          n.memory.dedup,
 		Codec:                 codecs[s.Codec],
-		Listener:              n.observer.Listen,
+		Listener:              n.listenToEngine,
 		Coarse:                n.observer.Coarse(),
 		Counters:              n.observer.Counters(),
 		SharedReads:           true,

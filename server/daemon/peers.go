@@ -14,7 +14,6 @@ import (
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/tcp"
 	"narad/cluster/transport/wire"
-	"narad/env"
 	"narad/internal/certs"
 	"narad/server/config"
 	"narad/server/observe/console"
@@ -124,10 +123,7 @@ func (n *daemon) nodeOptions() node.Options {
 	o.Store = n.meta
 	o.Forked = n.meta.Forked
 	o.Replacements = n.meta
-	kept := &keptData{
-		env: cmp.Or(n.host.Env, env.OS()), dataDir: n.config.Storage.DataDir, store: n.meta,
-	}
-	o.Kept = kept.list
+	o.Kept = n.kept.list
 	o.Check = n.watchdog.filesErr
 	o.Degraded = n.degraded
 	o.Limits = n.observer.Limits
