@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -57,6 +58,9 @@ func (a *app) clientOf(l login.Login) (*client.Client, error) {
 
 func (a *app) clientWithAttempts(l login.Login, attempts int) (*client.Client, error) {
 	a.server = l.Server
+	if strings.Contains(strings.ToLower(l.Server), "https://") {
+		addFallbackRoots()
+	}
 	return l.Client(a.terminal(), client.Options{Name: "narad-cli", QueryTimeout: queryTimeout, Attempts: attempts})
 }
 

@@ -255,6 +255,7 @@ func (a *app) serve(c *config.Loaded, shownDir string) error {
 	restrictUmask()
 	ctx, stop := a.untilSignal(logger)
 	defer stop()
+	addFallbackRoots() // for remotes, and for a collector of traces
 	err := daemon.Run(ctx, daemon.Options{
 		Config: c, DisplayDir: shownDir, Logger: logger, LogDropped: a.log.Dropped,
 		Version: version.String(), TuneRuntime: true,

@@ -202,6 +202,7 @@ func (a *app) work(w *workFlags, topics []client.WeightedTopic, command []string
 	if err != nil {
 		return err
 	}
+	addFallbackRoots() // for the server, and for --url
 	c, err := l.Client(a.terminal(), client.Options{Name: "narad-work"})
 	if err != nil {
 		return err
