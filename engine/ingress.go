@@ -23,11 +23,10 @@ import (
 // partitions. They enter the WAL in append.go, and leave it in dispatch.go.
 type ingress struct {
 	*resources
-	catalog     *catalog
-	wal         *wal.Log
-	walOpenedAt uint64 // its end at this start
-	dispatcher  *dispatch.Dispatcher
-	delays      delayStarts
+	catalog    *catalog
+	wal        *wal.Log
+	dispatcher *dispatch.Dispatcher
+	delays     delayStarts
 }
 
 // Ingress returns the state of the WAL. It does not block on I/O.
@@ -58,18 +57,16 @@ func (r *resources) isProvisional() bool {
 }
 
 // mayResend reports whether this node's WAL could resend records below a ceiling, even after a
-// power loss. A ceiling beyond the end of the WAL covers records that a restore, or for deferred
-// ones a crash, has removed. The checkpoint might never reach it, so only the records that the WAL
-// had at this start count.
+// power loss. A ceiling can lie a little beyond the end of the WAL, if a crash has dropped deferred
+// records. One that lies far beyond it predates a restore: those records are gone, and the
+// checkpoint might never reach it.
 func (in *ingress) mayResend(c record.Ceiling) bool {
 	_, durable := in.wal.Checkpoint()
 	if in.wal.Origin(durable).Source() != c.Source {
 		return false // the ceiling is for another WAL
 	}
-	if c.Next > in.wal.End() {
-		return durable < in.walOpenedAt
-	}
-	return durable < c.Next
+	end := in.wal.End()
+	return durable < min(c.Next, end) && c.Next <= end+wal.MaxDeferred
 }
 
 // Stalled reports whether the disk is stalled; see Options.Stalled.
@@ -154,7 +151,6 @@ func (in *ingress) openWAL(mark *statefile.CleanMark) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", statefile.WALDir, err)
 	}
-	in.walOpenedAt = in.wal.Next()
 	return nil
 }
 

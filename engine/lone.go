@@ -5,6 +5,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/segment"
 )
 
 // A lone message is the only one of its produce, for a tracked topic, on a quiet node. It is
@@ -14,7 +15,7 @@ import (
 // streamGap is the longest pause of a producer that sends one message after another.
 const streamGap = time.Millisecond
 
-// IsLone reports whether a produce of messages would probably wait for its partition. It shares no
+// IsLone reports whether ProduceBatch would probably wait for the messages' partition. It shares no
 // sync with other produces then, so a caller that serves those should not wait for it. IsLone does
 // not block on I/O.
 func (e *core) IsLone(messages []Message) bool {
@@ -22,7 +23,30 @@ func (e *core) IsLone(messages []Message) bool {
 		return false
 	}
 	t, err := e.topic(messages[0].Topic)
-	return err == nil && t.takesLone() && e.dispatcher.IsQuiet()
+	return err == nil && t.takesLone() && e.dispatcher.IsQuiet() &&
+		t.isReady(t.likelyPartition(&messages[0]))
+}
+
+// likelyPartition returns where a message would go, unless others take their turns first.
+func (t *topic) likelyPartition(m *Message) int32 {
+	var fields segment.Fields
+	if m.ID != "" { // otherwise appendFields would use one up
+		fields = t.appendFields(nil, m, 0)
+	}
+	if required := t.required(m, fields); required != AnyPartition {
+		return required
+	}
+	return int32((t.roundRobin.Load() + 1) % uint32(len(t.Partitions())))
+}
+
+// isReady reports whether a partition is here, and could begin a commit without any delay.
+func (t *topic) isReady(index int32) bool {
+	parts := t.Partitions()
+	if index < 0 || int(index) >= len(parts) {
+		return false
+	}
+	p := parts[index]
+	return p.Phase() == event.Serving && p.RefusedNow() == nil && p.IsLogOpen()
 }
 
 // takesLone reports whether the topic's messages gain by being committed at once. Those of a stream
@@ -39,11 +63,7 @@ func (t *topic) takesLone() bool {
 // if a has other records, or if the partition is not known to be ready.
 func (a *walAppend) commitLone() (seq uint64, taken bool, err error) {
 	t := a.groups[0].topic
-	if len(a.records) > 1 || a.accepted || !t.takesLone() {
-		return 0, false, nil
-	}
-	p := t.Partitions()[a.partitions[0]]
-	if p.Phase() != event.Serving || p.RefusedNow() != nil || !p.IsLogOpen() {
+	if len(a.records) > 1 || !a.mayBeLone || !t.takesLone() || !t.isReady(a.partitions[0]) {
 		return 0, false, nil
 	}
 	return a.ingress.dispatcher.CommitLone(a.records[0])

@@ -51,6 +51,20 @@ func TestLoneMessageTakesOneSync(t *testing.T) {
 	}
 }
 
+// The caller of ProduceEach serves other clients too, and must not wait for a partition.
+func TestRoundHasNoLoneMessage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.readyForLone(TopicSpec{Tracked: true})
+		l.call(func(e *core) {
+			batch, errs := []Message{{Topic: "t", Payload: []byte("x")}}, make([]error, 1)
+			require.True(t, e.IsLone(batch))
+			e.ProduceEach([][]Message{batch}, errs)
+			require.NoError(t, errs[0])
+		})
+		require.Zero(t, count[dispatch.LoneAccepted](l))
+	})
+}
+
 // Without a consumer, a stream gains nothing from a commit for each message.
 func TestStreamTakesTheWAL(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -82,7 +96,7 @@ func TestLoneMessageSwitchesToTheWAL(t *testing.T) {
 					l.m.AimFault(f, sim.OpSync, only("p00000"))
 					require.Less(t, l.timeProduce("lone"), dispatch.LoneWait+2*loneSync)
 					require.Less(t, l.timeProduce("next"), 2*loneSync, "it does not try the partition")
-					require.Equal(t, 1, count[dispatch.LoneDelayed](l))
+					require.Equal(t, 1, count[dispatch.LoneAccepted](l))
 					restart(l)
 					l.sleep(5 * time.Second)
 					require.Equal(t, []string{"lone", "next"}, l.all("t"))

@@ -22,6 +22,8 @@ const (
 	// they take deferBytes, so that they hardly slow down the append that has to write them.
 	deferFor   = time.Second
 	deferBytes = 128 << 10
+	// MaxDeferred bounds the number of deferred records that a crash can drop: those of two batches.
+	MaxDeferred = 2 * (deferBytes/record.WALHeaderSize + 1)
 )
 
 // deferral is the state of the deferred records. Log.mu guards it.
@@ -29,7 +31,7 @@ type deferral struct {
 	end     uint64      // the sequence number after the last of them
 	due     env.Instant // when to sync those in the open batch
 	waiters []*writer   // the calls of Sync
-	failed  bool        // the last attempt to write them was rolled back
+	failed  bool        // the last write was rolled back, and may have left frames with free numbers
 }
 
 // Defer adds payload as record seq, and returns without waiting or causing a sync. The record
@@ -151,7 +153,7 @@ func (l *Log) keepDeferredLocked(b *batch, next uint64, err error) uint64 {
 		}
 	}
 	l.open = kept
-	l.deferred.failed = kept.records > 0
+	l.deferred.failed = true
 	l.deferred.due = l.env.Now().Add(deferFor)
 	l.finishSyncsLocked(l.deferred.end, err)
 	return next + uint64(kept.records)

@@ -64,6 +64,20 @@ func TestNumberOfADeferredRecordIsNotReclaimed(t *testing.T) {
 	require.Empty(t, eventsOf[Damaged](r))
 }
 
+// A refused append may leave a frame behind, which a crash would recover under its number.
+func TestNothingIsDeferredAfterARollback(t *testing.T) {
+	r := newRig(t)
+	l := r.open(Options{})
+	r.failOnce("write", segmentSuffix, 0, syscall.ENOSPC)
+	_, err := l.Append([]byte("refused"))
+	require.ErrorIs(t, err, syscall.ENOSPC)
+	require.False(t, l.Defer(1, []byte("early")))
+	_, err = l.Append([]byte("one"))
+	require.NoError(t, err)
+	require.True(t, l.Defer(2, []byte("two")))
+	require.NoError(t, l.Close())
+}
+
 func TestDroppedRecordKeepsItsOrigin(t *testing.T) {
 	r := newRig(t)
 	l := r.open(Options{})

@@ -61,6 +61,7 @@ type CheckpointIgnored struct{ Err error }
 type BatchSynced struct {
 	First, Next uint64
 	Records     int
+	Deferred    int // how many of the records came from [Log.Defer]; 0 if Err is set
 	Bytes       int
 	Took        time.Duration // duration of the sync; 0 if Err is set
 	Err         error

@@ -123,7 +123,7 @@ func (d *Dispatcher) spillOrSend(spill *spillLog, home Destination, s *commitBat
 	err := spill.append(s.records)
 	s.spilled = err == nil
 	if errors.Is(err, errSpillLost) {
-		d.emit(SpillFailed{spill.at.key(), err})
+		d.emit(SpillFailed{Key: spill.at.key(), Err: err})
 		return d.send(home, s)
 	}
 	return err

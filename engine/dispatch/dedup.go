@@ -48,8 +48,10 @@ func (d *Dispatcher) splitHashed(home, to Destination, s *commitBatch) error {
 		return nil
 	}
 
-	d.emit(SpillFailed{home.Address().key(), err})
+	failed := SpillFailed{Key: home.Address().key(), Err: err}
 	if len(s.records) > 0 {
+		p := s.placed[len(s.placed)-1]
+		failed.Stored = Offsets{p.at, p.Base, p.Base + int64(len(p.stored))}
 		// The whole batch is retried, perhaps elsewhere, and the sibling must be checked first.
 		_, next := s.span()
 		t, _ := d.useReroute(home.Address(), to.Address(), next)
@@ -57,6 +59,7 @@ func (d *Dispatcher) splitHashed(home, to Destination, s *commitBatch) error {
 		t.doubtBelow = max(t.doubtBelow, next)
 		d.mu.Unlock()
 	}
+	d.emit(failed)
 	s.records = all // the caller drops or redirects them if the topic is gone
 	return err
 }

@@ -109,7 +109,7 @@ func (s *spillLog) tryDrain() error {
 	}
 	log, err := s.openForDrain()
 	if err != nil {
-		s.d.emit(SpillFailed{s.at.key(), err})
+		s.d.emit(SpillFailed{Key: s.at.key(), Err: err})
 		return err
 	}
 	if log != nil {
@@ -301,7 +301,7 @@ func (s *spillLog) remove() {
 			s.d.forgetSpill(s)
 			return
 		}
-		s.d.emit(SpillFailed{s.at.key(), err})
+		s.d.emit(SpillFailed{Key: s.at.key(), Err: err})
 		until := s.d.now().Add(backoff)
 		for s.d.now() < until {
 			if s.d.stopped() {

@@ -15,6 +15,12 @@ type Event interface {
 	IsEvent()
 }
 
+// Offsets is the range [Base, Next) of a partition.
+type Offsets struct {
+	At         Address
+	Base, Next base.Offset
+}
+
 // Events on the normal dispatch path.
 type (
 	// Dispatched reports that the destination confirmed the commit of one accepted message.
@@ -57,11 +63,12 @@ type (
 		Key     Key
 		Records int
 	}
-	// LoneDelayed reports that the commit of a lone record has failed or is slow, so that its
-	// producer waits for the WAL instead.
-	LoneDelayed struct {
-		Key Key
-		Seq base.Seq
+	// LoneAccepted reports that a lone record is durable. Switched is set if its commit failed or
+	// was slow, so that it took a sync of the WAL.
+	LoneAccepted struct {
+		Key      Key
+		Seq      base.Seq
+		Switched bool
 	}
 	// DestinationBehind reports that a destination's messages are being skipped, starting at Seq,
 	// because it is failing, hung or has a full queue. They stay in the WAL and are reread later.
@@ -177,6 +184,9 @@ type (
 	SpillFailed struct {
 		Key Key
 		Err error
+		// Stored has the offsets at a sibling of the batch's other records, if those were rerouted.
+		// The whole batch is retried, and they are recognized then.
+		Stored Offsets
 	}
 	// SpillDiscarded reports that a spill log and its messages were removed because the topic was
 	// deleted or purged.
@@ -215,7 +225,7 @@ func (DestinationBehind) IsEvent() {}
 func (DestinationCaughtUp) IsEvent() {}
 
 // IsEvent implements [Event].
-func (LoneDelayed) IsEvent() {}
+func (LoneAccepted) IsEvent() {}
 
 // IsEvent implements [Event].
 func (RecordHeld) IsEvent() {}

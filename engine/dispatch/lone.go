@@ -59,12 +59,15 @@ func (d *Dispatcher) CommitLone(payload []byte) (seq uint64, taken bool, err err
 	deadline := d.now().Add(LoneWait)
 	d.launch()
 	d.env.Point("dispatch: lone record queued, not committed")
-	if d.awaitLone(call, seq, deadline) {
-		return seq, true, nil
+	switched := !d.awaitLone(call, seq, deadline)
+	if switched {
+		d.Wake() // it has yet to watch the commit
+		if err := d.log.Sync(seq + 1); err != nil {
+			return seq, true, err
+		}
 	}
-	d.Wake() // it has yet to watch the commit
-	d.emit(LoneDelayed{call.queue.key, seq})
-	return seq, true, d.log.Sync(seq + 1)
+	d.emit(LoneAccepted{call.queue.key, seq, switched})
+	return seq, true, nil
 }
 
 // placeLone defers a record in the WAL and queues it, if nothing suggests that it would wait.

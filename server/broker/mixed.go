@@ -78,9 +78,12 @@ func (c *Call) prepareMixed(m *engine.Message) error {
 // FinishMixed stores the valid messages of a mixed batch, unless [Broker.StoreGroup] has.
 func (c *Call) FinishMixed() {
 	p := &c.produce
-	if !p.grouped {
+	if !p.grouped && !p.lone {
+		c.b.StoreGroup(1, func(int) *Call { return c })
+	}
+	if p.lone && p.results[0] == nil {
 		c.leaveIfLone()
-		c.b.storeTogether(1, func(int) *Call { return c })
+		p.results[0] = c.b.queue.ProduceBatch(p.prepared[0].Topic, p.prepared)
 	}
 	for i, err := range p.results {
 		if errors.Is(err, engine.ErrTopicChanged) {

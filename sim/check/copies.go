@@ -26,12 +26,12 @@ type copyChecker struct{ *Node }
 // storage tracks how one partition's records were stored.
 type storage struct {
 	seqs    map[int64]uint64 // WAL sequence numbers of confirmed commits, by offset
-	waiting map[int64]int64  // visible offsets awaiting confirmation, with the task that wrote each
+	waiting map[int64]bool   // visible offsets awaiting confirmation
 	failed  bool             // a commit failed since the log was opened
 }
 
 func newStorage() storage {
-	return storage{seqs: map[int64]uint64{}, waiting: map[int64]int64{}}
+	return storage{seqs: map[int64]uint64{}, waiting: map[int64]bool{}}
 }
 
 // seeStored handles an event of the partition's log.
@@ -42,7 +42,7 @@ func (ck *copyChecker) seeStored(p *partition, v segment.Event) {
 		s.failed = true
 	case segment.Committed:
 		for o := v.Base; o < v.Next; o++ {
-			s.waiting[o] = ck.World.Current().ID()
+			s.waiting[o] = true
 		}
 	case segment.Recovered:
 		if v.Next > p.model.HW && p.opened == ck.run && !s.failed {
@@ -111,10 +111,11 @@ func (ck *copyChecker) recognised(p *partition, v dispatch.Recognised) {
 
 // splitFailed handles a batch whose rerouted part is stored, but whose other part could not be
 // spilled. The dispatcher reports no commit then, but knows of it, and asks before it sends again.
-func (ck *copyChecker) splitFailed() {
-	task := ck.World.Current().ID()
-	for _, p := range ck.order {
-		maps.DeleteFunc(p.stored.waiting, func(_, by int64) bool { return by == task })
+func (ck *copyChecker) splitFailed(stored dispatch.Offsets) {
+	at := stored.At
+	for o := stored.Base; o < stored.Next && ck.cluster == nil; o++ {
+		p := ck.committedTo(dispatch.Key{Topic: at.Topic, Partition: at.Partition}, at.Incarnation)
+		delete(p.stored.waiting, o)
 	}
 }
 

@@ -394,9 +394,11 @@ func (n *Node) see(v engine.Event) {
 	case dispatch.DestinationHung:
 		n.Goal("a hung commit gave up its slot")
 	case dispatch.SpillFailed:
-		n.copies.splitFailed()
-	case dispatch.LoneDelayed:
-		n.Goal("RTY-18 switch")
+		n.copies.splitFailed(v.Stored)
+	case dispatch.LoneAccepted:
+		if v.Switched {
+			n.Goal("RTY-18 switch")
+		}
 	case dispatch.DestinationBehind:
 		n.Goal("records of one destination were passed over")
 	case event.WaiterJoined, event.WaiterLeft, event.WaiterServed, event.PumpPass, event.PumpPutBack:

@@ -97,6 +97,14 @@ func (n *Node) forgetFrom(next uint64) {
 	deleteFrom(n.cycle.discarded, next)
 	deleteFrom(n.reroutes.state.homes, next)
 	deleteFrom(n.spill.state.done, next)
+	deleteFrom(n.spill.state.ever, next)
+	for _, p := range n.order {
+		for offset, seq := range p.stored.seqs { // order-free: each on its own
+			if seq >= next {
+				p.stored.seqs[offset] = 0 // it is taken, but by no record that the WAL has
+			}
+		}
+	}
 }
 
 func deleteFrom[V any](records map[uint64]V, next uint64) {

@@ -25,6 +25,8 @@ func (m *Metrics) Listen(v engine.Event) (loud bool) {
 		}
 	case dispatch.Stored:
 		m.stored(v)
+	case dispatch.LoneAccepted:
+		m.wal.accepted.Add(1)
 	case event.WAL:
 		m.countWAL(v.Event)
 		return true
@@ -210,9 +212,9 @@ func (m *Metrics) countWAL(v wal.Event) {
 	case wal.BatchSynced:
 		if v.Err == nil {
 			m.node.walSync.took(v.Took)
-			m.node.walRecords.observe(int64(v.Records))
+			m.node.walRecords.observe(int64(v.Records - v.Deferred))
 			m.node.walBytes.observe(int64(v.Bytes))
-			m.wal.accepted.Add(uint64(v.Records))
+			m.wal.accepted.Add(uint64(v.Records - v.Deferred))
 			m.wal.syncs.Add(1)
 			m.wal.syncNanos.Add(uint64(max(v.Took, 0)))
 		}
