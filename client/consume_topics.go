@@ -20,7 +20,8 @@ const (
 // source is a topic that a request consumes from.
 type source struct {
 	topic       string
-	weight, max int // a max of 0 is no limit
+	weight, max int     // a max of 0 is no limit
+	supply      *supply // not sent
 }
 
 // topicsRequest leases messages of some topics.

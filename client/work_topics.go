@@ -32,6 +32,9 @@ var ErrPaused = errors.New("the topic is paused")
 // as always. o.Visibility applies to the topics that are tracked. Work leases ahead only if every
 // topic allows that; see o.Prefetch. o.Partition must be nil.
 //
+// While a backlog keeps all workers busy, and more than 24 topics have been empty for a second,
+// those are checked in rotation. A new message in one of them can then miss its turn for 100 ms.
+//
 // A topic that is missing, paused or forbidden, or that no node can serve, is passed to o.Report at
 // most once a minute, and is served as soon as it can be. WorkTopics returns an error only if all
 // of its topics are missing or forbidden. With a single topic it is the same as Work.
@@ -68,6 +71,7 @@ type workTopic struct {
 	backoffs backoffs
 	slowdown slowdown
 	standby  standby // only if there are several topics
+	supply   supply  // likewise
 	isQuick  bool    // its latest handler has returned within paceWindow
 	// served is the number of messages that the topic has delivered, divided by its weight. The
 	// topic with the lowest number is next; see noteServed.
@@ -115,7 +119,8 @@ func (w *work) chooseSources(f *fetch) {
 	}
 	f.sources = make([]source, 0, len(w.order))
 	for _, t := range w.order {
-		s := source{topic: t.name, weight: min(factor*min(t.weight, maxFetch), maxFetch)}
+		weight := min(factor*min(t.weight, maxFetch), maxFetch)
+		s := source{topic: t.name, weight: weight, supply: &t.supply}
 		switch {
 		case t.slowdown.isActive(f.began):
 			s.max = 1
@@ -130,6 +135,7 @@ func (w *work) chooseSources(f *fetch) {
 		f.sources = append(f.sources, s)
 	}
 	f.describes = time.Since(w.permit.at) >= describeEvery
+	f.shortlist = w.shortlist(f)
 }
 
 // maxLag is how many rounds of turns a topic can fall behind, and make up for later.
@@ -164,15 +170,33 @@ func (w *work) consumeTopics(f *fetch) error {
 	if f.notReady = !w.passesProbe(); f.notReady || w.leasing.ended() {
 		return nil
 	}
+	r := w.topicsRequest(f)
+	if f.shortlist != nil {
+		short := r
+		short.sources, short.wait = f.shortlist, min(r.wait, shortlistWait)
+		if _, err := w.askTopics(f, short); err != nil || f.got() > 0 || w.leasing.ended() {
+			return err
+		}
+	}
+	states, err := w.askTopics(f, r)
+	if err != nil {
+		return err
+	}
+	return w.checkAnyTopicLeft(f, states)
+}
+
+// askTopics sends one request of a fetch, and takes in the response.
+func (w *work) askTopics(f *fetch, r topicsRequest) ([]topicState, error) {
 	got := new(topicsResponse)
-	op := w.topicsRequest(f).call(got)
+	op := r.call(got)
 	op.retryCtx, op.avoidNode = w.leasing.ctx, &f.avoidNode
 	if _, err := w.client.do(w.awaiting.ctx, op); err != nil {
-		return err
+		return nil, err
 	}
 	w.addBatches(f, got)
 	w.noteTopics(f, got.Topics)
-	return w.checkAnyTopicLeft(f, got.Topics)
+	w.noteSupplies(got)
+	return got.Topics, nil
 }
 
 func (w *work) topicsRequest(f *fetch) topicsRequest {

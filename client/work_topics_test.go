@@ -1,11 +1,14 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -324,3 +327,49 @@ type unreachable struct{ http.ResponseWriter }
 
 func (unreachable) WriteHeader(int)           {}
 func (unreachable) Write([]byte) (int, error) { return 0, errors.New("connection reset") }
+
+// listedTopics has the server note how many topics each consume names.
+func (t *topicsTest) listedTopics() (counts func() []int) {
+	var listed []int
+	t.intercept.Store(new(func(_ http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+		if r.URL.Path == "/v1/consume" {
+			body, _ := io.ReadAll(r.Body)
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			listed = append(listed, bytes.Count(body, []byte(`"topic":`)))
+		}
+		return false
+	}))
+	return func() []int {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		return slices.Clone(listed)
+	}
+}
+
+func TestBusyWorkerChecksQuietTopicsInRotation(t *testing.T) { // CON-51
+	const quiet, jobs = 96, 100
+	tt, names := newTopicsTest(t), []string{"busy"}
+	tt.add(client.TopicSpec{Name: "busy"}, jobs)
+	for i := range quiet {
+		names = append(names, fmt.Sprint("quiet", i))
+		_, err := tt.client.CreateTopic(t.Context(), client.TopicSpec{Name: names[i+1]})
+		require.NoError(t, err)
+	}
+
+	listed, started := tt.listedTopics(), 0
+	o := client.WorkOptions{Workers: 1, Prefetch: -1}
+	done := tt.work(named(names...), o, jobs+2, func(*client.Message) error {
+		switch started++; started {
+		case jobs / 2:
+			tt.produce("quiet50", 1)
+		case jobs + 1: // the backlog ends with this job
+			tt.produce("quiet7", 1)
+		}
+		return nil
+	})
+	at := slices.IndexFunc(done, func(m *client.Message) bool { return m.Topic == "quiet50" })
+	require.Less(t, at, jobs-10, "a quiet topic does not wait for the backlog")
+	require.Less(t, slices.Min(listed()[:jobs/2]), quiet/2)
+}

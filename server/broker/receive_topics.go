@@ -84,7 +84,9 @@ func (c *Call) admitSources(r *TopicsRequest) {
 			continue
 		}
 		c.receive.granted = append(c.receive.granted, s.Topic)
-		c.b.noteConsumer(s.Topic)
+		if t.Unconsumed { // saves the others a second look-up
+			c.b.noteConsumer(s.Topic)
+		}
 		r.Settings[i] = t
 		// The response states each topic's lease length, which must hold even if the topic is
 		// altered.
