@@ -8,6 +8,7 @@ import (
 	"narad/engine/dispatch"
 	"narad/engine/private"
 	"narad/engine/routing"
+	"narad/internal/metastore"
 )
 
 // A topic's limits on concurrency and rate apply to all its partitions together. The owner of
@@ -22,6 +23,9 @@ func (s commitSender) Report(r routing.LeaseReport) (routing.Permits, error) {
 	grantor := s.Owner(dispatch.Address{Topic: r.Topic, Incarnation: r.Incarnation})
 	if grantor == "" || grantor == s.self {
 		return routing.Permits{}, private.ErrElsewhere
+	}
+	if m, _ := s.store.State().Member(grantor); m.Level < metastore.LevelPatience {
+		r.Patient = false
 	}
 	var reply permits
 	call := rpc.Call{Peer: grantor, Op: wire.OpReportLeases, Body: (*leaseReport)(&r), Budget: permitBudget}
@@ -120,6 +124,9 @@ func (m *leaseReport) Fields(c *wire.Codec) {
 	wire.Int(c, &m.Want)
 	wire.Int(c, &m.Weight)
 	wire.Int(c, &m.Waited)
+	if c.More(m.Patient) {
+		wire.Bool(c, &m.Patient)
+	}
 	c.Check(m.Held >= 0 && m.Returned >= 0 && m.Want >= 0)
 }
 
@@ -134,5 +141,8 @@ func (m *permits) Fields(c *wire.Codec) {
 	wire.Bool(c, &m.Plenty)
 	wire.Bool(c, &m.NoPlace)
 	wire.Bool(c, &m.NoToken)
-	c.Check(m.Count >= 0)
+	if c.More(m.Patience != 0) {
+		wire.Int(c, &m.Patience)
+	}
+	c.Check(m.Count >= 0 && m.Patience >= 0)
 }

@@ -32,6 +32,8 @@ type LeaseReport struct {
 	// Held counts the permits that the node keeps, and Returned those that it has given up unused
 	// since its last report. It has used the others.
 	Held, Returned int
+	// Patient says that the node understands [Permits.Patience].
+	Patient bool
 	Demand
 }
 
@@ -62,6 +64,9 @@ type Permits struct {
 	Plenty bool
 	// NoPlace says that leases take all places, and NoToken that the rate allows no permit now.
 	NoPlace, NoToken bool
+	// Patience is how long a node without permits may put off a report that has no news. Until then
+	// the grantor answers for asking it when its turn comes.
+	Patience time.Duration
 }
 
 // PermitStatus says what became of a report. The values are sent between nodes.

@@ -17,9 +17,11 @@ const (
 	// LevelExpire has [Topic.Expiry], [Marks.Spare], and updates that also append to the schema of
 	// a parent.
 	LevelExpire = 23
+	// LevelPatience has no changes. Its grantors tell a node how long its next report can wait.
+	LevelPatience = 24
 
 	// Level is this binary's feature level.
-	Level = LevelExpire
+	Level = LevelPatience
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

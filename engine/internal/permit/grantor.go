@@ -16,6 +16,9 @@ const (
 	expiredAfter = 2 * Lifetime
 	// collectTime is how long permits stay set aside for a node that does not fetch them.
 	collectTime = 500 * time.Millisecond
+	// maxPatience bounds [routing.Permits.Patience], and so how old the news of a silent grantor, or
+	// of a limit that is no longer reached, can be.
+	maxPatience = 10 * time.Second
 	// plentyMargin is how many permits must be free, beyond as many as a node holds, before the
 	// node may keep spare ones.
 	plentyMargin = 16
@@ -35,6 +38,9 @@ type grantor struct {
 	// paceFrom is when the pacer starts, unless every partition is reported earlier (P6).
 	paceFrom env.Instant
 	pacing   bool
+
+	startedAt env.Instant
+	issuedAt  env.Instant // when it last issued a permit, or started
 }
 
 // charge is what a partition uses of the concurrency.
@@ -64,12 +70,17 @@ type account struct {
 	dealt   int
 	dealtAt env.Instant
 	untold  bool // it has yet to be asked for that report
+
+	patientUntil env.Instant // it need not report by itself before this
+	missed       bool        // it has not collected the last permits that were set aside for it
+	recallAt     env.Instant // when it is next asked for a report because of that, or 0
 }
 
 func (a *account) unmet() int { return a.want - a.dealt }
 
 func newGrantor(epoch uint64, l routing.TopicLimits, ticket func() uint64, now env.Instant) *grantor {
 	g := &grantor{epoch: epoch, ticket: ticket, own: new(account), paceFrom: now.Add(expiredAfter)}
+	g.startedAt, g.issuedAt = now, now
 	g.accounts = []*account{g.own}
 	g.setLimits(l)
 	return g
@@ -107,7 +118,7 @@ func (g *grantor) answer(node string, r *routing.LeaseReport, mayGrant bool, now
 	if r.Ticket != a.ticket { // P3
 		return routing.Permits{Epoch: g.epoch, Ticket: a.ticket, Status: routing.PermitsWrongTicket}
 	}
-	a.ticket, a.heardAt = g.ticket(), now
+	a.ticket, a.heardAt, a.recallAt = g.ticket(), now, 0
 	isOwner := g.setCharges(a, r.Partitions, now)
 	g.pay(a.reserved-r.Held-r.Returned, now)
 	a.permits, a.reserved = r.Held, r.Held
@@ -126,7 +137,20 @@ func (g *grantor) answer(node string, r *routing.LeaseReport, mayGrant bool, now
 	a.dealt, a.untold = 0, false
 	reply.Plenty = free >= a.permits+plentyMargin
 	reply.NoPlace, reply.NoToken = g.reached(now)
+	a.missed = a.missed && reply.Count == 0
+	if r.Patient && a.permits == 0 && !a.missed {
+		reply.Patience = g.patience(now)
+	}
+	a.patientUntil = now.Add(reply.Patience)
 	return reply
+}
+
+// patience estimates how long nothing will change for a node that waits.
+func (g *grantor) patience(now env.Instant) time.Duration {
+	if at := g.nextToken(now); at != env.Forever && g.tokens(now) <= 0 {
+		return min(max(at.Sub(now), 0), maxPatience)
+	}
+	return min(now.Sub(g.issuedAt), maxPatience)
 }
 
 func (a *account) setDemand(d routing.Demand, now env.Instant) {
@@ -256,9 +280,27 @@ func (g *grantor) expire(now env.Instant) {
 			a.reserved = 0
 		}
 		if a.dealt > 0 && now >= a.dealtAt.Add(collectTime) {
-			a.want, a.dealt = 0, 0
+			a.want, a.dealt, a.missed, a.recallAt = 0, 0, true, now
+		}
+		// The node does not know that its demand is forgotten.
+		switch {
+		case now >= a.patientUntil:
+			a.recallAt = 0
+		case a.recallAt != 0 && now >= a.recallAt:
+			a.untold, a.recallAt = true, now.Add(refreshInterval)
 		}
 	}
+}
+
+// awaitsCollection reports whether permits are set aside, or a node that has missed some is being
+// recalled.
+func (g *grantor) awaitsCollection() bool {
+	return slices.ContainsFunc(g.accounts, func(a *account) bool { return a.dealt > 0 || a.recallAt != 0 })
+}
+
+// hasReservations reports whether a token may come free when a node's permits expire (P5).
+func (g *grantor) hasReservations() bool {
+	return slices.ContainsFunc(g.accounts, func(a *account) bool { return a.reserved > 0 })
 }
 
 // deal sets the free permits aside for the nodes that want them, and returns how many are left.
@@ -277,6 +319,7 @@ func (g *grantor) deal(now env.Instant) (free int) {
 		a.dealt += n
 		a.credit -= n
 		free -= n
+		g.issuedAt = now
 	}
 	return free
 }
@@ -309,7 +352,7 @@ func (g *grantor) isWanted() bool {
 
 // useOwn records a lease on the grantor's node.
 func (g *grantor) useOwn(now env.Instant) {
-	g.own.dealt = max(g.own.dealt-1, 0)
+	g.own.dealt, g.issuedAt = max(g.own.dealt-1, 0), now
 	g.pay(1, now)
 }
 
@@ -317,6 +360,18 @@ func (g *grantor) useOwn(now env.Instant) {
 func (g *grantor) missing() (partitions []int32) {
 	for i, c := range g.charges {
 		if (g.limits.Concurrency > 0 && !c.counted) || (!g.pacing && !c.heard) {
+			partitions = append(partitions, int32(i))
+		}
+	}
+	return partitions
+}
+
+// toAsk returns the partitions whose owners must be asked for a report. Besides the missing ones,
+// these are the partitions whose owners may still rely on the patience of an earlier grantor.
+func (g *grantor) toAsk(now env.Instant) []int32 {
+	partitions := g.missing()
+	for i, c := range g.charges {
+		if !c.heard && now < g.startedAt.Add(maxPatience) && !slices.Contains(partitions, int32(i)) {
 			partitions = append(partitions, int32(i))
 		}
 	}

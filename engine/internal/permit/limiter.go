@@ -360,7 +360,7 @@ func (l *Limiter) Reached(partition int32) (noPlace, noToken bool) {
 		l.grantor.expire(now)
 		noPlace, noToken = l.grantor.reached(now)
 		return noPlace || lacksPlace, noToken
-	case now < h.lastAt.Add(2*refreshInterval):
+	case now < h.lastAt.Add(h.last.Patience+2*refreshInterval):
 		return h.last.NoPlace || lacksPlace, h.last.NoToken
 	}
 	silent := l.retryDelay > 0

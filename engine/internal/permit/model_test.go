@@ -30,6 +30,10 @@ type model struct {
 	nodes   []*modelNode // the running process of each, or nil
 	parts   []*modelPartition
 	granted []env.Instant
+
+	rounds, reports int
+	lostAsks        int  // so many of the next requests for a report are lost
+	impatient       bool // the grantor is of a release that knows no patience
 }
 
 type modelPartition struct {
@@ -242,6 +246,7 @@ func (n *modelNode) round() {
 		return
 	}
 	n.inRound = true
+	n.rounds++
 	for _, i := range n.limiter.ToOpen() {
 		if !n.faulty || n.rng.IntN(2) == 0 {
 			n.parts[i].open = true
@@ -287,6 +292,8 @@ func (n *modelNode) round() {
 // call sends a report. A process that stands still may see a reply long after its timeout.
 func (n *modelNode) call(r *routing.LeaseReport, end func(*routing.Permits)) {
 	to := n.grantor
+	n.reports++
+	r.Patient = r.Patient && !n.impatient
 	deliver := func() {
 		if g := n.nodes[to]; g != nil && to != n.id {
 			if reply, ok := g.limiter.Answer(fmt.Sprint(n.id), r); ok {
@@ -306,6 +313,10 @@ func (n *modelNode) call(r *routing.LeaseReport, end func(*routing.Permits)) {
 }
 
 func (m *model) askForReport(id int) {
+	if m.lostAsks > 0 {
+		m.lostAsks--
+		return
+	}
 	m.send(func() {
 		if n := m.nodes[id]; n != nil {
 			n.limiter.ReportNow()

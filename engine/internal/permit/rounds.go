@@ -14,12 +14,13 @@ import (
 const (
 	// holdTime is how long a node keeps permits that no consumer asks for.
 	holdTime = 100 * time.Millisecond
-	// pollInterval is the time between the reports of a node that wants or holds permits.
+	// pollInterval is the time between the reports of a node that holds permits. It also applies
+	// to one that wants some, unless the grantor allows it more patience.
 	pollInterval = 100 * time.Millisecond
 	// lazyDelay is how long a report may wait for more changes while permits are plentiful.
 	lazyDelay = 10 * time.Millisecond
 	// refreshInterval is the time between the reports of a node that has due messages and no
-	// consumer. The replies tell operators whether a limit is reached.
+	// consumer, with the same exception. The replies tell operators whether a limit is reached.
 	refreshInterval = time.Second
 	// maxHeld bounds the permits that a node asks for.
 	maxHeld = 512
@@ -37,7 +38,9 @@ type rounds struct {
 	retryAt    env.Instant
 	retryDelay time.Duration // 0 unless the last round has failed
 
-	askedAt env.Instant // when the grantor last asked for the missing partitions
+	// The grantor asks for the missing partitions at askAt, and with a growing delay after that.
+	askAt    env.Instant
+	askDelay time.Duration
 }
 
 // Backlog describes a topic's due messages and its consumers on one node.
@@ -57,6 +60,8 @@ type Round struct {
 	// These nodes, and the owners of these partitions, are to be asked for their reports.
 	Nodes      []string
 	Partitions []int32
+
+	repeat time.Duration // when a report without news should follow Report, or 0 for never
 }
 
 // reportNow has the next round begin at once, unless the last one has failed.
@@ -99,9 +104,11 @@ func (l *Limiter) nextRound(now env.Instant) env.Instant {
 	}
 	if l.short || g.isWanted() {
 		at = min(at, max(g.nextToken(now), now.Add(minAlarmGap)))
-		if l.inCluster { // for the timeouts, and the reports that are missing
-			at = min(at, l.beganAt.Add(pollInterval))
-		}
+	}
+	// Nothing announces a timeout, or the end of a doubt.
+	isBlocked := (l.short || g.isWanted()) && (g.hasReservations() || !l.mayGrant(now))
+	if l.inCluster && (isBlocked || g.awaitsCollection()) {
+		at = min(at, l.beganAt.Add(pollInterval))
 	}
 	return at
 }
@@ -134,7 +141,7 @@ func (l *Limiter) BeginRound(b Backlog) (round Round) {
 		l.beganAt, l.dueAt = now, env.Forever
 		// A single node lacks partition 0 only while the topic's partitions come or go, one by one.
 		if l.inCluster {
-			round.Report = l.report(b, now)
+			round.Report, round.repeat = l.report(b, now)
 		}
 	}
 	return round
@@ -164,10 +171,7 @@ func (l *Limiter) grantorsRound(b Backlog, now env.Instant) (round Round) {
 		return round
 	}
 	g.own.setDemand(routing.Demand{Want: want, Weight: b.Weight, Waited: b.Waited}, now)
-	if l.asking = want > 0; l.asking {
-		l.dueAt = now.Add(pollInterval)
-	}
-	isWanted := g.isWanted()
+	l.asking = want > 0
 	l.usable(now) // deals
 	for _, a := range g.accounts {
 		if a.untold {
@@ -175,26 +179,27 @@ func (l *Limiter) grantorsRound(b Backlog, now env.Instant) (round Round) {
 		}
 	}
 
-	interval := refreshInterval
-	if isWanted {
-		interval = pollInterval
+	missing := g.toAsk(now)
+	if len(missing) == 0 {
+		l.askAt, l.askDelay = 0, 0
+		return round
 	}
-	if missing := g.missing(); len(missing) > 0 {
-		if l.askedAt == 0 || now >= l.askedAt.Add(interval) {
-			round.Partitions, l.askedAt = missing, now
-		}
-		l.dueAt = min(l.dueAt, l.askedAt.Add(interval))
+	if now >= l.askAt {
+		l.askDelay = min(max(2*l.askDelay, pollInterval), refreshInterval)
+		round.Partitions, l.askAt = missing, now.Add(l.askDelay)
 	}
+	l.dueAt = min(l.dueAt, l.askAt)
 	return round
 }
 
-// report returns the node's next report, or nil if the grantor has nothing to learn from it.
-func (l *Limiter) report(b Backlog, now env.Instant) *routing.LeaseReport {
+// report returns the node's next report, or nil if the grantor has nothing to learn from it. It
+// also returns [Round.repeat].
+func (l *Limiter) report(b Backlog, now env.Instant) (_ *routing.LeaseReport, repeat time.Duration) {
 	h := &l.holder
-	r := &routing.LeaseReport{Limits: l.limits, Partitions: l.leases()}
+	r := &routing.LeaseReport{Limits: l.limits, Partitions: l.leases(), Patient: true}
 	if len(r.Partitions) == 0 {
 		if !h.owes {
-			return nil
+			return nil, 0
 		}
 		h.owes = false // one attempt is enough, since the new owners report too
 	}
@@ -204,11 +209,11 @@ func (l *Limiter) report(b Backlog, now env.Instant) *routing.LeaseReport {
 	h.send(r, now)
 	l.last, l.asking = lastLease{}, r.Want > 0
 	if appetite > 0 {
-		l.dueAt = now.Add(pollInterval)
+		repeat = pollInterval
 	} else if b.Due > 0 || l.short {
-		l.dueAt = now.Add(refreshInterval)
+		repeat = refreshInterval
 	}
-	return r
+	return r, repeat
 }
 
 // EndRound ends a round. If it had a report, reply is the grantor's, or nil if the call has failed.
@@ -225,6 +230,9 @@ func (l *Limiter) EndRound(round Round, reply *routing.Permits) {
 		}
 		granted := status == routing.PermitsGranted
 		l.asking = granted && reply.Count < round.Report.Want
+		if granted && round.repeat > 0 {
+			l.dueAt = min(l.dueAt, max(l.beganAt.Add(round.repeat), now.Add(reply.Patience)))
+		}
 		if status == routing.PermitsWrongTicket {
 			l.reportNow(now)
 		} else if !granted {
