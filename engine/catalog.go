@@ -3,13 +3,13 @@ package engine
 import (
 	"fmt"
 	"slices"
-	"sort"
 	"sync"
 
 	"narad/engine/dispatch"
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/treemap"
 )
 
 // catalog holds the topics that are in service, and keeps them and their directories in step with
@@ -21,9 +21,10 @@ type catalog struct {
 	dirs       *topicdir.Tree
 	reconciler reconciler
 
-	mu     sync.Mutex // guards the two fields below
+	mu     sync.Mutex // guards the three fields below
 	topics map[string]*topic
-	sorted []*topic // topics, sorted by name; replaced, never modified
+	byName treemap.Map[*topic] // the same in order, but slower to look up
+	sorted []*topic            // byName's values, or nil until allTopics needs them; never modified
 
 	// changing serializes changes to topics and their directories, and guards the fields below. It
 	// is held across I/O.
@@ -44,22 +45,15 @@ func (c *catalog) init(e *core) {
 func (c *catalog) swapTopic(old, new *topic) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Copy, because callers of allTopics may still be using the old slice.
-	sorted := make([]*topic, 0, len(c.sorted)+1)
-	for _, t := range c.sorted {
-		if t != old {
-			sorted = append(sorted, t)
-		}
-	}
 	if old != nil {
 		delete(c.topics, old.info.Name)
+		c.byName = c.byName.Without(old.info.Name)
 	}
 	if new != nil {
 		c.topics[new.info.Name] = new
-		i := sort.Search(len(sorted), func(i int) bool { return sorted[i].info.Name >= new.info.Name })
-		sorted = slices.Insert(sorted, i, new)
+		c.byName = c.byName.With(new.info.Name, new)
 	}
-	c.sorted = sorted
+	c.sorted = nil
 }
 
 // topic returns the current incarnation of a topic, or ErrTopicNotFound.
@@ -83,7 +77,22 @@ func (c *catalog) isRetired(name string) bool {
 func (c *catalog) allTopics() []*topic {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.sorted == nil {
+		c.sorted = slices.AppendSeq(make([]*topic, 0, c.byName.Len()), c.byName.Values())
+	}
 	return c.sorted
+}
+
+// topicsNamed returns the topics that have the given names. It leaves out unknown names.
+func (c *catalog) topicsNamed(names []string) (topics []*topic) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, name := range names {
+		if t := c.topics[name]; t != nil {
+			topics = append(topics, t)
+		}
+	}
+	return topics
 }
 
 // Topic implements [Engine.Topic].

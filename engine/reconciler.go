@@ -9,6 +9,7 @@ import (
 	"narad/engine/event"
 	"narad/engine/topicdir"
 	"narad/env"
+	"narad/internal/base"
 	"narad/internal/metastore"
 )
 
@@ -16,7 +17,8 @@ import (
 const confirmRetry = 100 * time.Millisecond
 
 // reconciler is the task that keeps topics and directories in sync with the metastore. In a cluster
-// it wakes on every new state. In single-node mode it only completes changes that failed halfway.
+// it wakes on every new state, and visits the topics that have changed or are unfinished. In
+// single-node mode it only completes changes that failed halfway.
 type reconciler struct {
 	catalog   *catalog
 	loop      *env.Loop
@@ -26,6 +28,20 @@ type reconciler struct {
 	confirmed atomic.Bool // the replica has caught up since startup
 	cleared   atomic.Bool // orphaned directories have been examined since it caught up
 	progress  atomic.Pointer[progress]
+
+	// catalog.changing guards the fields below.
+
+	followed   *metastore.State // of the last round in a cluster
+	wasCurrent bool             // that state was current; see followAll
+	// unfinished lists the topics whose directory that round has not found or not arranged.
+	unfinished []string
+	// forgotten is set while no incarnation that has ended has an ownership list, except those in
+	// retired.
+	forgotten bool
+	retired   []base.Incarnation
+
+	retryFollowed *metastore.State // of the last followRetry
+	retrySkipped  string           // the topic that it left to its caller
 }
 
 // progress is a metastore version that the reconciler has applied.
@@ -119,7 +135,7 @@ func (r *reconciler) round() env.Instant {
 	case err != nil:
 		c.emit(event.FollowFailed{Err: err})
 		return c.env.Now().Add(topicdir.Retry)
-	case c.RefusedTopics() > 0:
+	case slices.ContainsFunc(r.unfinished, c.isRefused):
 		return c.env.Now().Add(recheckInterval)
 	}
 	return env.Forever
@@ -277,9 +293,11 @@ func (c *catalog) followRetry(state *metastore.State, except string) {
 		}
 		c.alter(t, current)
 	}
-	for _, t := range c.allTopics() {
+	r := &c.reconciler
+	for _, t := range c.topicsNamed(append(state.ChangedTopics(r.retryFollowed), r.retrySkipped)) {
 		visit(t)
 	}
+	r.retryFollowed, r.retrySkipped = state, except
 }
 
 // adoptTopic starts serving a topic from the metastore, or refuses it (refused.go).
@@ -305,29 +323,62 @@ func (c *catalog) adoptTopic(info metastore.Topic, found Event) {
 // followAll reconciles all of a cluster's topics with state. It creates and removes directories
 // only if state is current, meaning newer than anything on disk.
 func (c *catalog) followAll(state *metastore.State, current bool) (err error) {
+	r := &c.reconciler
+	names := c.outdated(state, current)
+	r.followed, r.wasCurrent, r.unfinished = state, current, nil
+
 	c.space.MakeRoom()
 	c.followRetry(state, "")
-	for _, t := range c.allTopics() {
+	for _, t := range c.topicsNamed(names) { // first, because a new topic may need its directory
 		err = errors.Join(err, c.follow(state, t.info.Name))
 	}
-	for _, name := range state.TopicNames() {
+	for _, name := range names {
 		err = errors.Join(err, c.follow(state, name))
 	}
 	if current {
 		err = errors.Join(err, c.forget(state))
+	} else {
+		r.forgotten, r.retired = false, nil
 	}
-	for _, t := range c.allTopics() {
-		err = errors.Join(err, t.arrange(state, current))
+	for _, t := range c.topicsNamed(names) {
+		failed := t.arrange(state, current)
+		if failed != nil || !t.placed.Load() {
+			r.unfinished = append(r.unfinished, t.info.Name)
+		}
+		err = errors.Join(err, failed)
 	}
 	return err
 }
 
+// outdated returns, in order, the topics that may not be in step with state. The others were
+// arranged in an earlier round, and nothing has changed for them since.
+func (c *catalog) outdated(state *metastore.State, current bool) (names []string) {
+	r := &c.reconciler
+	if r.followed != nil && current == r.wasCurrent {
+		names = append(state.ChangedTopics(r.followed), r.unfinished...)
+	} else {
+		names = state.TopicNames()
+		for _, t := range c.allTopics() {
+			names = append(names, t.info.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // forget cleans up the directories of incarnations missing from a current state.
 func (c *catalog) forget(state *metastore.State) error {
-	if err := c.dirs.Forget(state, c.engine.addressed()); err != nil {
+	r := &c.reconciler
+	ended := r.retired
+	if !r.forgotten {
+		ended = c.dirs.Ended(state)
+	}
+	err := c.dirs.Forget(ended, c.engine.addressed())
+	r.forgotten, r.retired = err == nil, nil
+	if err != nil {
 		return err
 	}
-	if c.reconciler.cleared.Load() {
+	if r.cleared.Load() {
 		return nil
 	}
 
@@ -336,7 +387,7 @@ func (c *catalog) forget(state *metastore.State) error {
 		return err
 	}
 	c.dirs.Start()
-	c.reconciler.cleared.Store(true)
+	r.cleared.Store(true)
 	c.engine.reportHeldSpillLogs()
 	return nil
 }

@@ -321,3 +321,23 @@ func TestTopicEndsBeforeItsGroupIsKnown(t *testing.T) {
 		})
 	})
 }
+
+// A visit clears a topic's error, so the one planted here shows that there has been none.
+func TestChangeVisitsNoOtherTopic(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n, planted := c.leader, error(syscall.EIO)
+		n.topic(TopicSpec{Name: "bystander", Partitions: 3})
+		c.sleep(time.Second)
+		n.call(func(e *core) { e.topics["bystander"].dirErr.Store(&planted) })
+
+		n.topic(TopicSpec{Name: "t", Partitions: 3})
+		n.alter("t", TopicPatch{Partitions: new(6)})
+		n.purge("t")
+		n.call(func(e *core) {
+			deleted, _ := e.Topic("t")
+			require.NoError(t, e.DeleteTopic("t"))
+			require.False(t, e.dirs.HasList(deleted.ID))
+			require.Same(t, &planted, e.topics["bystander"].dirErr.Load())
+		})
+	})
+}

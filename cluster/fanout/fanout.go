@@ -15,6 +15,7 @@ import (
 	"narad/env"
 	"narad/internal/base"
 	"narad/internal/metastore"
+	"narad/internal/treemap"
 )
 
 // Settings are the operator-configurable options.
@@ -53,17 +54,21 @@ type Fanout struct {
 
 	loop    *env.Loop
 	unwatch func()
-	running []*feed          // owned by the loop
 	last    *metastore.State // the last state that the loop applied
+	begun   bool             // the loop has had a round
 	crashed bool             // the last stop was not graceful; reset by the loop's first round
-	// feeds is a copy-on-write index of running, read on the engine's commit path.
-	feeds atomic.Pointer[map[base.Key]*feed]
+	// feeds has the running feeds. The loop replaces it, and the engine's commit path reads it.
+	feeds atomic.Pointer[treemap.Map[*topicFeeds]]
 
 	mu sync.Mutex // guards sealed; taken after feed.mu
 	// sealed holds the partitions whose cursors a move has taken. It is not part of a feed, because
 	// a partition without children has none until the first attach.
 	sealed map[metastore.PartitionEpoch]bool
 }
+
+// topicFeeds has the feeds of one parent by partition, with nil for the partitions without one. It
+// is immutable.
+type topicFeeds []*feed
 
 // Start begins feeding the children of the partitions that this node owns.
 func Start(o Options) *Fanout {
@@ -80,7 +85,7 @@ func Start(o Options) *Fanout {
 	f.inbox.fanout = f
 	f.last = f.store.State()
 	f.crashed = f.engine.Unclean()
-	f.feeds.Store(new(map[base.Key]*feed))
+	f.feeds.Store(new(treemap.Map[*topicFeeds]))
 	if o.Calls != nil {
 		f.inbox.serve(o.Calls)
 		f.serveQueries(o.Calls)
@@ -96,7 +101,7 @@ func Start(o Options) *Fanout {
 func (f *Fanout) Close() {
 	f.unwatch()
 	f.loop.Stop()
-	f.stopFeeds(func(*feed) bool { return true })
+	f.stopFeeds(f.parents(), func(*feed) bool { return true })
 }
 
 // FinalCursors stops sending a sealed partition to remote children for the rest of its epoch, and
@@ -159,7 +164,27 @@ func (f *Fanout) isSealed(d *feed) bool {
 	return f.sealed[d.epoch()]
 }
 
-func (f *Fanout) feedOf(k base.Key) *feed { return (*f.feeds.Load())[k] }
+// parents returns the topics that have a feed, in order.
+func (f *Fanout) parents() (names []string) {
+	for name := range f.feeds.Load().All() {
+		names = append(names, name)
+	}
+	return names
+}
+
+func (f *Fanout) feedsOf(topic string) topicFeeds {
+	if feeds, found := f.feeds.Load().Get(topic); found {
+		return *feeds
+	}
+	return nil
+}
+
+func (f *Fanout) feedOf(k base.Key) *feed {
+	if feeds := f.feedsOf(k.Topic); k.Partition >= 0 && int(k.Partition) < len(feeds) {
+		return feeds[k.Partition]
+	}
+	return nil
+}
 
 // logAdvanced runs on the engine's commit path, so it only wakes the partition's feed.
 func (f *Fanout) logAdvanced(k base.Key) {
@@ -171,20 +196,33 @@ func (f *Fanout) logAdvanced(k base.Key) {
 // follow ensures that exactly one feed runs for each local parent partition.
 func (f *Fanout) follow() env.Instant {
 	state := f.store.State()
-	f.stopFeeds(func(d *feed) bool {
-		return !d.current(state) || len(state.Children(d.at.Topic)) == 0
-	})
+	topics := f.affected(state)
+	ended := func(d *feed) bool { return !d.current(state) || len(state.Children(d.at.Topic)) == 0 }
+	f.stopFeeds(topics, ended)
 	f.dropEndedSeals(state)
-	f.startFeeds(state)
+	for _, topic := range topics {
+		f.startFeeds(state, topic, ended)
+	}
 
 	// A new feed copies these when it starts, so they change only now.
-	f.last = state
-	f.crashed = false
-
-	for _, d := range f.running {
-		d.loop.Wake() // its links may have changed, and a new feed may have missed commits
-	}
+	f.last, f.begun, f.crashed = state, true, false
 	return env.Forever
+}
+
+// affected returns, in order, the topics whose feeds may be concerned by what has changed since the
+// last round.
+func (f *Fanout) affected(state *metastore.State) (topics []string) {
+	if !f.begun {
+		return state.TopicNames()
+	}
+	for _, name := range state.ChangedTopics(f.last) {
+		topics = append(topics, cmp.Or(state.Parent(name), name), name)
+	}
+	if !state.SameMembers(f.last) || !slices.Equal(state.Remotes(), f.last.Remotes()) {
+		topics = append(topics, f.parents()...) // the change may end a failure of any link
+	}
+	slices.Sort(topics)
+	return slices.Compact(topics)
 }
 
 // dropEndedSeals forgets the sealed partitions whose epoch has ended.
@@ -197,37 +235,41 @@ func (f *Fanout) dropEndedSeals(state *metastore.State) {
 	})
 }
 
-// startFeeds starts a feed for each local parent partition that has none, and publishes the index.
-func (f *Fanout) startFeeds(state *metastore.State) {
-	feeds := make(map[base.Key]*feed)
-	for _, d := range f.running {
-		feeds[keyOf(d.at)] = d
+// startFeeds starts a feed for each local partition of a parent that has none, or one that has
+// ended. It publishes the topic's feeds, and wakes them.
+func (f *Fanout) startFeeds(state *metastore.State, topic string, ended func(*feed) bool) {
+	if len(state.Children(topic)) == 0 {
+		f.feeds.Store(new(f.feeds.Load().Without(topic)))
+		return
 	}
-	for _, name := range state.TopicNames() {
-		if len(state.Children(name)) == 0 {
-			continue
+	t, _ := state.Topic(topic)
+	feeds := make(topicFeeds, t.Partitions)
+	for _, at := range f.partitionsHere(state, topic) {
+		d := f.feedOf(keyOf(at))
+		if d == nil || ended(d) {
+			d = startFeed(f, at, state)
 		}
-		for _, at := range f.partitionsHere(state, name) {
-			if feeds[keyOf(at)] == nil {
-				d := startFeed(f, at, state)
-				f.running = append(f.running, d)
-				feeds[keyOf(at)] = d
+		feeds[at.Partition] = d
+	}
+	f.feeds.Store(new(f.feeds.Load().With(topic, &feeds)))
+	for _, d := range feeds {
+		if d != nil {
+			d.loop.Wake() // its links may have changed, and a new feed may have missed commits
+		}
+	}
+}
+
+// stopFeeds stops the selected feeds of some topics. It does so concurrently, because each may have
+// to drain and save.
+func (f *Fanout) stopFeeds(topics []string, ended func(*feed) bool) {
+	stops := f.env.NewGroup()
+	for _, topic := range topics {
+		for _, d := range f.feedsOf(topic) {
+			if d != nil && ended(d) {
+				stops.Go("fan-out stop", d.stop)
 			}
 		}
 	}
-	f.feeds.Store(&feeds)
-}
-
-// stopFeeds stops the selected feeds concurrently, because each may have to drain and save.
-func (f *Fanout) stopFeeds(ended func(*feed) bool) {
-	stops := f.env.NewGroup()
-	f.running = slices.DeleteFunc(f.running, func(d *feed) bool {
-		if !ended(d) {
-			return false
-		}
-		stops.Go("fan-out stop", d.stop)
-		return true
-	})
 	stops.Wait()
 }
 

@@ -90,8 +90,8 @@ func (d *feed) status() (private.PartitionView, error) {
 }
 
 // round is the body of the feed's loop. It runs after each commit to the parent, each metastore
-// change and each cursor's first unsaved move. It wakes the workers even while it is backing off,
-// because they do not depend on the cursor file.
+// change that concerns it, and each cursor's first unsaved move. It wakes the workers even while it
+// is backing off, because they do not depend on the cursor file.
 func (d *feed) round() env.Instant {
 	now := d.fanout.env.Now()
 	var err error

@@ -44,9 +44,7 @@ type Partition struct {
 // TopicOf returns the facts in the result of [cluster.Node.Examine].
 func TopicOf(stats *cluster.TopicStats, state *metastore.State) *Topic {
 	t := &Topic{Settings: &stats.Topic, Consumers: stats.Waiting, Signs: stats.Signs, Silent: stats.Silent}
-	for source := range state.AllTopics() {
-		t.TakesDeadLetters = t.TakesDeadLetters || source.DeadLetterTopic == stats.Topic.Name
-	}
+	t.TakesDeadLetters = state.TakesDeadLetters(stats.Topic.Name)
 	for i := range stats.Partitions {
 		t.Partitions = append(t.Partitions, partitionOf(&stats.Partitions[i]))
 	}

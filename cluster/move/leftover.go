@@ -3,6 +3,7 @@ package move
 import (
 	"bytes"
 	"errors"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -46,12 +47,15 @@ type leftovers struct {
 	mover  *Mover
 	node   *cluster.Node
 	loop   *env.Loop
-	topics map[base.Incarnation]*visit
-	last   atomic.Pointer[summary]
+	topics map[string]*visit // by name
+	// open has those of them that are due for another scan. No other has anything to report.
+	open map[string]*visit
+	last atomic.Pointer[summary]
 }
 
 // visit is the result of the last scan of a topic's directory.
 type visit struct {
+	incarnation base.Incarnation
 	generation  uint64        // of the topic's placement; only a new epoch creates a leftover
 	again       env.Instant   // when the next scan is due
 	retry       time.Duration // the backoff after the next failure
@@ -73,14 +77,17 @@ func (sum *summary) outdated(s *metastore.State) bool {
 	if sum.state == nil {
 		return true
 	}
-	return sum.state != s && slices.ContainsFunc(s.TopicNames(), func(name string) bool {
+	return slices.ContainsFunc(s.ChangedTopics(sum.state), func(name string) bool {
 		now := s.Placement(name)
 		return now.EverMoved() && !now.Equal(sum.state.Placement(name))
 	})
 }
 
 func newLeftovers(m *Mover) *leftovers {
-	l := &leftovers{mover: m, node: m.node, loop: m.env.NewLoop()}
+	l := &leftovers{
+		mover: m, node: m.node, loop: m.env.NewLoop(),
+		topics: map[string]*visit{}, open: map[string]*visit{},
+	}
 	l.last.Store(&summary{})
 	return l
 }
@@ -110,19 +117,19 @@ func (l *leftovers) work() cluster.Work {
 // round visits the topics that have a new epoch or a retry due, and publishes a summary.
 func (l *leftovers) round() env.Instant {
 	e, state := l.mover.env, l.node.State()
+	for _, name := range state.ChangedTopics(l.last.Load().state) {
+		l.follow(state, name)
+	}
+
 	next, sum := env.Forever, &summary{state: state}
-	topics := make(map[base.Incarnation]*visit, state.Topics())
-	for _, name := range state.TopicNames() {
-		topic, _ := state.Topic(name)
-		v := l.topics[topic.ID]
-		generation := state.Placement(name).Generation()
-		if v == nil || v.generation != generation {
-			v = &visit{generation: generation, again: e.Now(), retry: minLeftoverRetry, owes: true}
-		}
+	for _, name := range slices.Sorted(maps.Keys(l.open)) {
+		v := l.open[name]
 		if e.Now() >= v.again && !l.loop.Stopped() {
-			l.visit(metastore.PartitionEpoch{Topic: name, Incarnation: topic.ID}, v)
+			l.visit(metastore.PartitionEpoch{Topic: name, Incarnation: v.incarnation}, v)
 		}
-		topics[topic.ID] = v
+		if v.again == env.Forever {
+			delete(l.open, name)
+		}
 		next = min(next, v.again)
 
 		sum.work.Owes = sum.work.Owes || v.owes
@@ -132,9 +139,25 @@ func (l *leftovers) round() env.Instant {
 			sum.work.OwesError = v.err.Error()
 		}
 	}
-	l.topics = topics
 	l.last.Store(sum)
 	return next
+}
+
+// follow makes a topic due for a scan if it is new or has a new epoch, and forgets one that is gone.
+func (l *leftovers) follow(state *metastore.State, name string) {
+	topic, exists := state.Topic(name)
+	generation := state.Placement(name).Generation()
+	switch v := l.topics[name]; {
+	case !exists:
+		delete(l.topics, name)
+		delete(l.open, name)
+	case v == nil || v.incarnation != topic.ID || v.generation != generation:
+		v = &visit{
+			incarnation: topic.ID, generation: generation,
+			again: l.mover.env.Now(), retry: minLeftoverRetry, owes: true,
+		}
+		l.topics[name], l.open[name] = v, v
+	}
 }
 
 // visit processes the copies in a topic's directory and schedules the next visit.

@@ -329,11 +329,11 @@ func TestEveryCallFails(t *testing.T) {
 		"forget": {
 			paths: paths{ours, log}, unsynced: "ever",
 			prepare: func(f *fixture) { joined("v", 0)(f); f.bury(newID) },
-			do:      func(f *fixture) error { return f.Forget(f.opts.Store.State(), NoneAddressed) },
+			do:      func(f *fixture) error { return f.Forget(f.Ended(f.opts.Store.State()), NoneAddressed) },
 		},
 		"forget without a tombstone": {
 			paths: paths{ours, log}, prepare: joined("v", 0), unsynced: "ever",
-			do: func(f *fixture) error { return f.Forget(f.opts.Store.State(), NoneAddressed) },
+			do: func(f *fixture) error { return f.Forget(f.Ended(f.opts.Store.State()), NoneAddressed) },
 			want: paths{
 				owned("t"+string(QuarantineMark)+string(newID), newID),
 				QuarantineMark.name("t", newID) + "/p00000/log",

@@ -235,19 +235,24 @@ func (t *Tree) NoteOffer(info metastore.Topic, partition int32, epoch uint64) er
 	return t.writeList(info, t.lists[info.ID].Count, held)
 }
 
-// Forget tidies the directory of each listed incarnation that is missing from state, and removes
-// its list. state must be newer than the lists.
-func (t *Tree) Forget(state *metastore.State, addressed Addressed) (err error) {
-	ended, endedInDoubt := maps.Clone(t.lists), maps.Clone(t.inDoubt)
-	for _, name := range state.TopicNames() {
-		info, _ := state.Topic(name)
+// Ended returns, in order, the incarnations that have or may have a list, and are missing from
+// state. state must be newer than the lists.
+func (t *Tree) Ended(state *metastore.State) []base.Incarnation {
+	ended := maps.Clone(t.lists)
+	for id := range t.inDoubt { // order-free: a set
+		ended[id] = nil // it has no list if the first write failed
+	}
+	for info := range state.AllTopics() {
 		delete(ended, info.ID)
-		delete(endedInDoubt, info.ID)
 	}
-	for id := range endedInDoubt { // order-free: deletions
-		delete(t.inDoubt, id) // it has no list if the first write failed
-	}
-	for _, id := range slices.Sorted(maps.Keys(ended)) {
+	return slices.Sorted(maps.Keys(ended))
+}
+
+// Forget tidies the directory of each listed incarnation among some that have ended, and removes
+// its list.
+func (t *Tree) Forget(ended []base.Incarnation, addressed Addressed) (err error) {
+	for _, id := range ended {
+		delete(t.inDoubt, id)
 		err = errors.Join(err, t.forget(id, addressed))
 	}
 	return err

@@ -36,7 +36,7 @@ func TestListedTopicNeedsItsTombstone(t *testing.T) {
 	for _, buried := range []base.Incarnation{oldID, newID} {
 		f := listed(t)
 		f.bury(buried)
-		require.NoError(t, f.Forget(f.opts.Store.State(), NoneAddressed))
+		require.NoError(t, f.Forget(f.Ended(f.opts.Store.State()), NoneAddressed))
 		require.Equal(t, buried != oldID, f.has("t.kept-"+string(oldID)+"/p00000/log"))
 		require.False(t, f.has("t"))
 		require.False(t, f.HasLists())
@@ -50,7 +50,7 @@ func TestDamagedListIsForgotten(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, file.Truncate(20))
 	require.NoError(t, f.Join("v"))
-	require.NoError(t, f.Forget(f.opts.Store.State(), NoneAddressed))
+	require.NoError(t, f.Forget(f.Ended(f.opts.Store.State()), NoneAddressed))
 	require.False(t, f.HasLists())
 	require.True(t, f.has("t/p00000/log"))
 }
@@ -59,10 +59,10 @@ func TestUnreadableListIsRemovedByHand(t *testing.T) {
 	f := listed(t)
 	f.fail("open "+oldList, syscall.EIO)
 	require.NoError(t, f.Join("v"))
-	require.ErrorIs(t, f.Forget(f.opts.Store.State(), NoneAddressed), syscall.EIO)
+	require.ErrorIs(t, f.Forget(f.Ended(f.opts.Store.State()), NoneAddressed), syscall.EIO)
 	clear(f.faults)
 	require.NoError(t, f.disk.Remove(oldList))
-	require.NoError(t, f.Forget(f.opts.Store.State(), NoneAddressed))
+	require.NoError(t, f.Forget(f.Ended(f.opts.Store.State()), NoneAddressed))
 	require.False(t, f.HasLists())
 }
 

@@ -49,7 +49,7 @@ func (s *State) AccessKey(user, id string) *AccessKey {
 // AccessKeys yields all access keys, by user and then by age. The caller must not modify them.
 func (s *State) AccessKeys() iter.Seq[*AccessKey] {
 	return func(yield func(*AccessKey) bool) {
-		for _, u := range s.users {
+		for u := range s.users.Values() {
 			for i := range u.AccessKeys {
 				if !yield(&u.AccessKeys[i]) {
 					return
@@ -82,11 +82,11 @@ func (s *State) changeAccessKey(c *Change) error {
 	if k == nil {
 		return fmt.Errorf("%w: %s is missing its key", ErrInvalid, c.Op)
 	}
-	userAt, found := s.findUser(k.User)
-	if !found {
+	before := s.user(k.User)
+	if before == nil {
 		return ErrUserNotFound
 	}
-	u := *s.users[userAt]
+	u := *before
 	u.AccessKeys = slices.Clone(u.AccessKeys)
 
 	switch at := u.findKey(k.ID); {
@@ -104,8 +104,7 @@ func (s *State) changeAccessKey(c *Change) error {
 	default:
 		u.AccessKeys = slices.Delete(u.AccessKeys, at, at+1)
 	}
-	s.users = slices.Clone(s.users)
-	s.users[userAt] = &u
+	s.users = s.users.With(u.Name, &u)
 	return u.checkAccessKeys()
 }
 

@@ -79,8 +79,7 @@ func (s *State) assign(e *entry, avoidTargets bool) error {
 
 // assignAll assigns the topics that a single node had before it became the first member.
 func (s *State) assignAll() error {
-	entries := slices.Clone(s.entries)
-	for i, e := range entries {
+	for name, e := range s.entries.All() {
 		if e.Assignments != nil {
 			continue
 		}
@@ -88,9 +87,8 @@ func (s *State) assignAll() error {
 		if err := s.assign(&assigned, false); err != nil {
 			return err
 		}
-		entries[i] = &assigned
+		s.entries = s.entries.With(name, &assigned)
 	}
-	s.entries = entries
 	return nil
 }
 
@@ -98,8 +96,7 @@ func (s *State) assignAll() error {
 // epoch. Changing the volume records a takeover at offset 0, because nothing is known about the new
 // volume's records.
 func (s *State) reassign(change func(*entry, *Assignment)) {
-	s.entries = slices.Clone(s.entries)
-	for i, e := range s.entries {
+	for name, e := range s.entries.All() {
 		edited := *e
 		edited.Assignments = slices.Clone(e.Assignments)
 		for p := range edited.Assignments {
@@ -109,7 +106,7 @@ func (s *State) reassign(change func(*entry, *Assignment)) {
 				edited.takeOver(int32(p), 0)
 			}
 			if edited.Assignments[p].Epoch != e.Assignments[p].Epoch {
-				s.entries[i] = &edited
+				s.entries = s.entries.With(name, &edited)
 			}
 		}
 	}

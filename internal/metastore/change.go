@@ -152,18 +152,9 @@ func encodeJSON(v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
 }
 
-// contents is the view of a state that a change needs. Both State and builder provide it.
-type contents interface {
-	entry(name string) *entry // nil if not found
-	// clash finds a topic with the same name, ignoring case.
-	clash(name string) (existing string, found bool)
-	user(name string) *userRecord // nil if not found
-	schemaTotal() int64           // total schema size in bytes
-}
-
 // check returns an error if the change cannot be applied. It runs both before the change is
 // proposed and when it is applied, with the same result.
-func (c *Change) check(in contents) error {
+func (c *Change) check(in *State) error {
 	switch {
 	case !c.known():
 		return &UnknownChangeError{fmt.Sprintf("operation %.40q", c.Op)}
@@ -177,11 +168,11 @@ func (c *Change) check(in contents) error {
 	return c.checkUser(in)
 }
 
-func (c *Change) checkCreate(in contents) error {
+func (c *Change) checkCreate(in *State) error {
 	if err := c.Topic.check(); err != nil {
 		return err
 	}
-	if existing, clash := in.clash(c.Topic.Name); clash {
+	if existing, clash := in.Clash(c.Topic.Name); clash {
 		if existing == c.Topic.Name {
 			return ErrExists
 		}
@@ -197,7 +188,7 @@ func (c *Change) checkCreate(in contents) error {
 }
 
 // checkRoom returns an error if the new schema is invalid or exceeds a budget.
-func (c *Change) checkRoom(in contents, before []Schema) error {
+func (c *Change) checkRoom(in *State, before []Schema) error {
 	if err := checkDocument(c.Schema); err != nil {
 		return err
 	}
@@ -207,14 +198,14 @@ func (c *Change) checkRoom(in contents, before []Schema) error {
 		return fmt.Errorf("%w: the topic has %d versions", ErrSchemaBudget, len(before))
 	case schemaBytes(before)+size > MaxTopicSchemaBytes:
 		return fmt.Errorf("%w: the topic's versions would take more than %d bytes", ErrSchemaBudget, MaxTopicSchemaBytes)
-	case in.schemaTotal()+size > MaxTotalSchemaBytes:
+	case in.schemas+size > MaxTotalSchemaBytes:
 		return fmt.Errorf("%w: all schemas would take more than %d bytes", ErrSchemaBudget, MaxTotalSchemaBytes)
 	}
 	return nil
 }
 
 // checkTopic validates a change to an existing topic.
-func (c *Change) checkTopic(in contents) error {
+func (c *Change) checkTopic(in *State) error {
 	now := in.entry(c.Topic.Name)
 	if now == nil {
 		return ErrNotFound
@@ -244,7 +235,7 @@ func (c *Change) appendsSchema() bool {
 	return c.Op == opSchema || (c.Op == opUpdate && c.Schema != nil)
 }
 
-func (c *Change) checkUser(in contents) error {
+func (c *Change) checkUser(in *State) error {
 	now := in.user(c.User.Name)
 	if c.Op == opCreateUser {
 		if now != nil {

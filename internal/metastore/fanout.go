@@ -62,11 +62,9 @@ var errNoLink = fmt.Errorf("%w: the change is missing its link or topic", ErrInv
 
 // editEntry replaces an existing topic's entry with a copy, which it returns for modification.
 func (s *State) editEntry(name string) *entry {
-	at, _ := s.find(name)
-	e := *s.entries[at]
+	e := *s.entry(name)
 	e.Children = slices.Clone(e.Children)
-	s.entries = slices.Clone(s.entries)
-	s.entries[at] = &e
+	s.entries = s.entries.With(name, &e)
 	return &e
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// linkFixture applies changes. It checks that the journal, a snapshot and records all yield the
-// same state, and that no change modifies the previous state.
+// linkFixture applies changes. It checks that a snapshot and records yield the same state, and
+// that no change modifies the previous state.
 type linkFixture struct {
 	*Replica
 	t *testing.T
@@ -19,7 +19,6 @@ type linkFixture struct {
 
 func newLinkFixture(t *testing.T) *linkFixture {
 	h := &linkFixture{t: t}
-	journal := newBuilder(&State{})
 	h.Replica = NewReplica(func(plan Plan) error {
 		before := h.bytesOf(h.State())
 		c, err := plan(h.State())
@@ -35,13 +34,12 @@ func newLinkFixture(t *testing.T) *linkFixture {
 		if err != nil {
 			return err
 		}
-		require.NoError(t, journal.apply(c))
 		records, err := next.Records()
 		require.NoError(t, err)
 		loaded, err := LoadState(next.sequence, slices.Values(records))
 		require.NoError(t, err)
 		require.Equal(t, h.bytesOf(next), h.bytesOf(loaded))
-		require.Equal(t, h.bytesOf(next), h.bytesOf(journal.state()))
+		requireSameIndex(t, loaded, next)
 		require.Equal(t, loaded.schemas, next.schemas)
 		h.Publish(next)
 		return nil

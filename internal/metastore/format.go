@@ -126,32 +126,18 @@ func checkConfirmed(at int64, last, confirmed uint64) error {
 	return &CorruptError{journalName, at, why}
 }
 
-// snapshotPayload is the payload of a snapshot.
-type snapshotPayload struct {
-	Topics  []*entry      `json:"topics"`
-	Users   []*userRecord `json:"users"`
-	Members []Member      `json:"members,omitempty"`
-	Ends    []End         `json:"ends,omitempty"`
-	Remotes []*Remote     `json:"remotes,omitempty"`
-	Groups  []*Group      `json:"groups,omitempty"`
-
-	Tombstones []topicTombstone `json:"tombstones,omitempty"`
-}
-
 // encodeSnapshot returns the bytes of a snapshot file.
 func encodeSnapshot(store identity, s *State) ([]byte, error) {
-	payload, err := encodeJSON(snapshotPayload{
-		s.entries, s.users, s.members, s.ends, s.remotes, s.groups, s.tombstones,
-	})
+	payload, err := encodeJSON(s.stored())
 	if err != nil {
 		return nil, err
 	}
 	if len(payload) > maxSnapshotSize-headerSize {
-		return nil, fmt.Errorf("the snapshot of %d topics takes more than %d bytes", len(s.entries), maxSnapshotSize)
+		return nil, fmt.Errorf("the snapshot of %d topics takes more than %d bytes", s.Topics(), maxSnapshotSize)
 	}
 	h := header{
 		store: store, sequence: s.sequence,
-		topics: uint32(len(s.entries)), payload: uint32(len(payload)),
+		topics: uint32(s.Topics()), payload: uint32(len(payload)),
 	}
 	return appendHeader(nil, snapshotMagic, h, payload), nil
 }
@@ -168,18 +154,14 @@ func parseSnapshot(b []byte) (identity, *State, error) {
 	if int64(h.payload) != int64(len(b))-headerSize {
 		return corrupt(44, fmt.Sprintf("payload of %d bytes, but the header has %d", len(b)-headerSize, h.payload))
 	}
-	var p snapshotPayload
+	var p stored
 	if err := decodeStrict(b[headerSize:], &p); err != nil {
 		return corrupt(headerSize, err.Error())
 	}
 	if len(p.Topics) != int(h.topics) {
 		return corrupt(40, fmt.Sprintf("%d topics, but the header has %d", len(p.Topics), h.topics))
 	}
-	read := State{
-		sequence: h.sequence, entries: p.Topics, users: p.Users, members: p.Members, ends: p.Ends,
-		remotes: p.Remotes, groups: p.Groups, tombstones: p.Tombstones,
-	}
-	s, err := read.checked()
+	s, err := p.state(h.sequence)
 	if err != nil {
 		return corrupt(headerSize, err.Error())
 	}

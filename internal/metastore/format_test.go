@@ -1,6 +1,7 @@
 package metastore
 
 import (
+	"strconv"
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
@@ -26,8 +27,11 @@ var storeID = identity{0xa0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 func sampleFull(t testing.TB) (snapshot, journal []byte) {
 	a := topic("a", 1)
 	a.Owner = "u"
-	s := &State{sequence: 2, users: []*userRecord{{Name: "u", PasswordHash: []byte("hash"), Grants: []Grant{{Action: ActionProduce, Patterns: []string{"a*"}}}, Root: true, CreatedAtMs: 1, UpdatedAtMs: 2}},
-		entries: []*entry{{Topic: a, Schemas: []Schema{{1, []byte(`{"a":"<>"}`)}, {2, []byte("true")}}}}}
+	s := unchecked(2, &entry{Topic: a, Schemas: []Schema{{1, []byte(`{"a":"<>"}`)}, {2, []byte("true")}}})
+	s.users = s.users.With("u", &userRecord{
+		Name: "u", PasswordHash: []byte("hash"), Root: true, CreatedAtMs: 1, UpdatedAtMs: 2,
+		Grants: []Grant{{Action: ActionProduce, Patterns: []string{"a*"}}},
+	})
 	snapshot, err := encodeSnapshot(storeID, s)
 	require.NoError(t, err)
 	journal = appendHeader(nil, journalMagic, header{store: storeID, sequence: 2}, nil)
@@ -72,10 +76,24 @@ func sampleSnapshot(t testing.TB) []byte {
 
 // stateOf returns the state with these topics.
 func stateOf(t testing.TB, sequence uint64, topics ...Topic) *State {
-	s := &State{sequence: sequence}
-	for i := range topics {
-		s.entries = append(s.entries, &entry{Topic: topics[i]})
+	var entries []*entry
+	for _, topic := range topics {
+		entries = append(entries, &entry{Topic: topic})
 	}
+	return unchecked(sequence, entries...)
+}
+
+// unchecked returns a state that lists the entries in the given order, be they valid or not.
+func unchecked(sequence uint64, entries ...*entry) *State {
+	s := &State{sequence: sequence}
+	for i, e := range entries {
+		key := e.Name
+		if i > 0 && key <= entries[i-1].Name {
+			key = "\xff" + strconv.Itoa(i)
+		}
+		s.entries = s.entries.With(key, e)
+	}
+	s.reindex(State{}.entries)
 	return s
 }
 

@@ -188,12 +188,7 @@ func (s *State) assignToGroups(e *entry) error {
 	}
 
 	// Continue where the other topics end. Consecutive groups prefer different leaders.
-	next := 0
-	for _, other := range s.entries {
-		if other.Replicated() && other.Name != e.Name {
-			next += len(other.Assignments)
-		}
-	}
+	next := s.index.groupedPartitions
 	e.Assignments = slices.Clip(e.Assignments) // so that append copies the shared array
 	if n := len(e.Assignments); n > 0 {
 		next = e.Assignments[n-1].Group

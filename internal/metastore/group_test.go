@@ -74,7 +74,6 @@ func (g *grouped) found() {
 func TestReplicationRefusals(t *testing.T) {
 	g := newGrouped(t)
 	require.ErrorIs(t, g.create(g.topic("t", 3)), ErrReplication)
-	require.ErrorIs(t, newBuilder(g.State).apply(Change{Op: opCreate, Topic: g.topic("t", 3)}), ErrReplication)
 
 	g = newGrouped(t, "a", "b")
 	require.ErrorIs(t, g.create(g.topic("t", 3)), ErrReplication)

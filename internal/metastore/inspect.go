@@ -33,8 +33,8 @@ func DecodeSnapshot(b []byte) (SnapshotContents, error) {
 }
 
 func copyTopics(s *State) []Topic {
-	topics := make([]Topic, 0, len(s.entries))
-	for _, e := range s.entries {
+	topics := make([]Topic, 0, s.Topics())
+	for e := range s.entries.Values() {
 		topics = append(topics, e.Topic)
 	}
 	return topics

@@ -137,7 +137,7 @@ func (s *State) fits(l *Link, parent *Topic) error {
 
 // checkLinks checks that parents and children in a loaded state refer to each other.
 func (s *State) checkLinks() error {
-	for _, e := range s.entries {
+	for e := range s.entries.Values() {
 		if e.Parent != "" {
 			_, linked := s.Link(e.Parent, e.Name)
 			if !linked || len(e.Children) > 0 {

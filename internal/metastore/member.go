@@ -50,8 +50,12 @@ func (s *State) MayHoldOnlyCopy(id string) bool {
 	if m, found := s.Member(id); !found || m.Removed {
 		return false
 	}
-	usesWAL := func(e *entry) bool { return !e.Replicated() && !e.Ordered }
-	return s.Load(id).Owned > 0 || slices.ContainsFunc(s.entries, usesWAL)
+	for e := range s.entries.Values() {
+		if !e.Replicated() && !e.Ordered {
+			return true
+		}
+	}
+	return s.Load(id).Owned > 0
 }
 
 // ReplaceAdvice tells the operator what to do about a member that waits with an empty volume.
@@ -123,7 +127,7 @@ func (s *State) checkMembers() error {
 			return fmt.Errorf("member %d is out of order", i)
 		}
 	}
-	for _, e := range s.entries {
+	for e := range s.entries.Values() {
 		needsAssignments := len(s.members) > 0 || e.Replicated()
 		if needsAssignments && len(e.Assignments) != int(e.Partitions) {
 			return fmt.Errorf("topic %s has %d partitions and %d assignments",

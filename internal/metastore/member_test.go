@@ -28,7 +28,8 @@ func (h *history) try(c Change) error {
 	require.NoError(h.t, err)
 	loaded, err := LoadState(next.sequence, slices.Values(records))
 	require.NoError(h.t, err)
-	require.ElementsMatch(h.t, next.entries, loaded.entries)
+	require.ElementsMatch(h.t, next.stored().Topics, loaded.stored().Topics)
+	requireSameIndex(h.t, loaded, next)
 	require.ElementsMatch(h.t, next.members, loaded.members)
 	require.ElementsMatch(h.t, next.ends, loaded.ends)
 	return nil

@@ -121,15 +121,12 @@ func (s *State) stepMove(c *Change) error {
 	if err := s.step(&a, c); err != nil {
 		return err
 	}
-	at, _ := s.find(c.Move.Topic)
-	edited := *s.entries[at]
+	edited := s.editEntry(c.Move.Topic)
 	edited.Assignments = slices.Clone(edited.Assignments)
 	edited.Assignments[c.Move.Partition] = a
 	if c.Op == opPromote {
 		edited.takeOver(c.Move.Partition, c.Move.End)
 	}
-	s.entries = slices.Clone(s.entries)
-	s.entries[at] = &edited
 	return nil
 }
 
@@ -200,16 +197,15 @@ const recoveryGap = 1 << 32
 // two recoveries from the same backup, however high its epochs are.
 func (s *State) Recovered(nowMs int64) *State {
 	next := *s
-	next.entries = slices.Clone(s.entries)
-	for i, e := range s.entries {
-		edited := *e
+	for name, e := range s.entries.All() {
+		edited := next.editEntry(name)
 		edited.Assignments = slices.Clone(e.Assignments)
 		for p, a := range e.Assignments {
 			epoch := a.Epoch + uint64(max(nowMs, recoveryGap))
 			edited.Assignments[p] = Assignment{Owner: a.Owner, Volume: a.Volume, Epoch: epoch, Group: a.Group}
 			edited.takeOver(int32(p), 0)
 		}
-		next.entries[i] = &edited
 	}
+	next.reindex(s.entries)
 	return &next
 }

@@ -170,7 +170,7 @@ func (s *State) Assignment(at PartitionEpoch) (a Assignment, found bool) {
 // and partition. [State.Groups] says where the others are.
 func (s *State) Partitions() iter.Seq2[PartitionEpoch, Assignment] {
 	return func(yield func(PartitionEpoch, Assignment) bool) {
-		for _, e := range s.entries {
+		for e := range s.entries.Values() {
 			for p, a := range e.Assignments {
 				if !a.Replicated() && !yield(PartitionEpoch{e.Name, e.ID, int32(p), a.Epoch}, a) {
 					return
@@ -182,7 +182,7 @@ func (s *State) Partitions() iter.Seq2[PartitionEpoch, Assignment] {
 
 // Moves returns all moves, by topic and partition.
 func (s *State) Moves() (moves []Move) {
-	for _, e := range s.entries {
+	for e := range s.index.moving.Values() {
 		for p := range e.Assignments {
 			if a := &e.Assignments[p]; a.Moving() {
 				moves = append(moves, Move{PartitionEpoch{e.Name, e.ID, int32(p), a.Epoch}, *a})
@@ -199,23 +199,8 @@ type Load struct {
 	Inbound  int
 }
 
-// Load counts the assignments that refer to a member. It is linear in the number of partitions.
-func (s *State) Load(member string) (l Load) {
-	for _, e := range s.entries {
-		for _, a := range e.Assignments {
-			switch {
-			case a.Target == member:
-				l.Inbound++
-			case a.Owner == member && a.Moving():
-				l.Owned++
-				l.Outbound++
-			case a.Owner == member:
-				l.Owned++
-			}
-		}
-	}
-	return l
-}
+// Load counts the assignments that refer to a member.
+func (s *State) Load(member string) Load { return s.index.loads[member] }
 
 // Involves reports whether a member is the owner or the target of any partition, or has a seat in
 // a group.
@@ -225,20 +210,13 @@ func (s *State) Involves(member string) bool {
 			return true
 		}
 	}
-	for _, e := range s.entries {
-		for i := range e.Assignments {
-			if e.Assignments[i].Involves(member) {
-				return true
-			}
-		}
-	}
-	return false
+	return s.Load(member) != Load{}
 }
 
 // Colocated counts the child partitions that share a member, and so a disk, with their parent
 // partition. Such a child adds no redundancy.
 func (s *State) Colocated() (n int) {
-	for _, parent := range s.TopicNames() {
+	for parent := range s.index.parents.All() {
 		originals := s.Placement(parent)
 		for _, link := range s.Children(parent) {
 			for partition, a := range s.Placement(link.Child).All() {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+
+	"narad/internal/treemap"
 )
 
 // Record buckets.
@@ -56,12 +58,11 @@ func (s *State) Records() ([]Record, error) {
 // before is empty.
 func (s *State) Changed(before *State) ([]Record, error) {
 	var d difference
-	compare(before.entries, s.entries, func(e *entry) string { return e.Name }, d.topic)
-	compare(before.users, s.users, func(u *userRecord) string { return u.Name }, d.user)
+	treemap.Diff(before.entries, s.entries, d.topic)
+	treemap.Diff(before.users, s.users, d.user)
 	compare(before.groups, s.groups, groupKey, d.group)
 	compare(before.members, s.members, func(m Member) string { return m.ID }, d.member)
-	tombstoneID := func(t topicTombstone) string { return string(t.ID) }
-	compare(before.tombstones, s.tombstones, tombstoneID, d.tombstone)
+	treemap.Diff(before.tombstones.byID, s.tombstones.byID, d.tombstone)
 	compare(before.ends, s.ends, func(e End) string { return e.Topic }, d.end)
 	compare(before.remotes, s.remotes, func(r *Remote) string { return r.Name }, d.remote)
 	return d.records, d.err
@@ -169,80 +170,80 @@ func (d *difference) remote(name string, _, now *Remote) {
 // LoadState builds the state with the given sequence from records, which must be in the order of
 // [State.Records]. It does not retain their memory.
 func LoadState(sequence uint64, records iter.Seq[Record]) (*State, error) {
-	s := &State{sequence: sequence}
+	var p stored
 	for r := range records {
-		if err := s.load(r); err != nil {
+		if err := p.load(r); err != nil {
 			return nil, fmt.Errorf("record %q of %s: %w", r.Key, r.Bucket, err)
 		}
 	}
-	return s.checked()
+	return p.state(sequence)
 }
 
 // load adds one record to a state that is being built.
-func (s *State) load(r Record) error {
+func (p *stored) load(r Record) error {
 	switch r.Bucket {
 	case TopicBucket:
 		e := &entry{}
 		if err := decodeStrict(r.Value, e); err != nil {
 			return err
 		}
-		s.entries = append(s.entries, e)
+		p.Topics = append(p.Topics, e)
 		return sameKey(r, e.Name)
 	case UserBucket:
 		u := &userRecord{}
 		if err := decodeStrict(r.Value, u); err != nil {
 			return err
 		}
-		s.users = append(s.users, u)
+		p.Users = append(p.Users, u)
 		return sameKey(r, u.Name)
 	case MemberBucket:
 		if bytes.HasPrefix(r.Key, []byte(groupPrefix)) {
-			return s.loadGroup(r)
+			return p.loadGroup(r)
 		}
 		var m Member
 		if err := decodeStrict(r.Value, &m); err != nil {
 			return err
 		}
-		s.members = append(s.members, m)
+		p.Members = append(p.Members, m)
 		return sameKey(r, m.ID)
 	case EndBucket:
 		if bytes.HasPrefix(r.Key, []byte(tombstonePrefix)) {
-			return s.loadTombstone(r)
+			return p.loadTombstone(r)
 		}
 		var e End
 		if err := decodeStrict(r.Value, &e); err != nil {
 			return err
 		}
-		s.ends = append(s.ends, e)
+		p.Ends = append(p.Ends, e)
 		return sameKey(r, e.Topic)
 	case RemoteBucket:
 		remote := &Remote{}
-		s.remotes = append(s.remotes, remote)
+		p.Remotes = append(p.Remotes, remote)
 		if err := decodeStrict(r.Value, remote); err != nil {
 			return err
 		}
 		return sameKey(r, remote.Name)
 	case SchemaBucket:
-		return s.loadSchema(r)
+		return p.loadSchema(r)
 	}
 	return fmt.Errorf("unknown bucket")
 }
 
-func (s *State) loadGroup(r Record) error {
+func (p *stored) loadGroup(r Record) error {
 	g := &Group{}
 	if err := decodeStrict(r.Value, g); err != nil {
 		return err
 	}
-	s.groups = append(s.groups, g)
+	p.Groups = append(p.Groups, g)
 	return sameKey(r, groupKey(g))
 }
 
-func (s *State) loadTombstone(r Record) error {
+func (p *stored) loadTombstone(r Record) error {
 	var t topicTombstone
 	if err := decodeStrict(r.Value, &t); err != nil {
 		return err
 	}
-	s.tombstones = append(s.tombstones, t)
+	p.Tombstones = append(p.Tombstones, t)
 	return sameKey(r, tombstonePrefix+string(t.ID))
 }
 
@@ -253,15 +254,18 @@ func sameKey(r Record, name string) error {
 	return nil
 }
 
-func (s *State) loadSchema(r Record) error {
+func (p *stored) loadSchema(r Record) error {
 	at := len(r.Key) - 5 // the end of the name; see schemaKey
 	if at < 0 || r.Key[at] != 0 {
 		return fmt.Errorf("the key is not a name and a version")
 	}
-	e := s.entry(string(r.Key[:at]))
-	if e == nil {
+	i, found := slices.BinarySearchFunc(p.Topics, string(r.Key[:at]), func(e *entry, name string) int {
+		return cmp.Compare(e.Name, name)
+	})
+	if !found {
 		return ErrNotFound
 	}
+	e := p.Topics[i]
 	if v := binary.BigEndian.Uint32(r.Key[at+1:]); v != uint32(len(e.Schemas)+1) {
 		return fmt.Errorf("version %d, expected %d", v, len(e.Schemas)+1)
 	}

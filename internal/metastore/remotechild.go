@@ -3,7 +3,6 @@ package metastore
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"narad/internal/base"
 )
@@ -42,9 +41,9 @@ type Skip struct {
 	Offset    base.Offset `json:"offset"`
 }
 
-// RemoteChildren returns all remote children. It is linear in the number of topics.
+// RemoteChildren returns all remote children. It is linear in the number of parents.
 func (s *State) RemoteChildren() (all []ParentLink) {
-	for _, e := range s.entries {
+	for e := range s.index.parents.Values() {
 		for _, l := range e.Children {
 			if l.Remote != nil {
 				all = append(all, ParentLink{e.Name, e.ID, l})
@@ -56,21 +55,12 @@ func (s *State) RemoteChildren() (all []ParentLink) {
 
 // RemoteChild returns the remote child with this name.
 func (s *State) RemoteChild(name string) (ParentLink, bool) {
-	if s.entry(name) != nil {
+	c, _ := s.index.folded.Get(foldName(name))
+	l, found := s.Link(c.parent, name)
+	if !found {
 		return ParentLink{}, false
 	}
-	t, found := s.findRemoteChild(name)
-	return t, found && t.Child == name
-}
-
-// findRemoteChild finds a remote child by name, ignoring case.
-func (s *State) findRemoteChild(name string) (ParentLink, bool) {
-	for _, t := range s.RemoteChildren() {
-		if strings.EqualFold(t.Child, name) {
-			return t, true
-		}
-	}
-	return ParentLink{}, false
+	return ParentLink{c.parent, s.entry(c.parent).ID, l}, true
 }
 
 // AttachRemote returns a change that adds a remote child. Errors: ErrNotFound, ErrRemoteNotFound,
@@ -103,7 +93,7 @@ func (s *State) attachRemote(c *Change) error {
 	if s.Remote(t.Remote.Name) == nil {
 		return ErrRemoteNotFound
 	}
-	if existing, taken := s.clash(t.Child); taken {
+	if existing, taken := s.Clash(t.Child); taken {
 		return fmt.Errorf("%w: the topic %s exists, and a remote child needs a new name", ErrLinkConflict, existing)
 	}
 	siblings := 0

@@ -16,7 +16,6 @@ func TestRemoteChildren(t *testing.T) {
 		c, err = DecodeChange(b)
 		require.NoError(t, err)
 		next, err := s.Apply(c)
-		require.Equal(t, err, newBuilder(s).apply(c))
 		if err != nil {
 			return err
 		}
@@ -24,6 +23,7 @@ func TestRemoteChildren(t *testing.T) {
 		s, err = LoadState(next.sequence, slices.Values(records))
 		require.NoError(t, err)
 		require.Equal(t, next.RemoteChildren(), s.RemoteChildren())
+		requireSameIndex(t, s, next)
 		return nil
 	}
 	parent := Topic{Name: "p", ID: "0000000000000001", Partitions: 1, VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1}

@@ -83,18 +83,14 @@ func (r *Replica) Get(name string) (Topic, bool) { return r.State().Topic(name) 
 
 // List implements [Store].
 func (r *Replica) List(after string, limit int) []Topic {
-	s := r.State()
-	at, found := s.find(after)
-	if found {
-		at++
-	}
-	rest := s.entries[at:]
-	if limit > 0 && limit < len(rest) {
-		rest = rest[:limit]
-	}
-	topics := make([]Topic, len(rest))
-	for i, e := range rest {
-		topics[i] = e.Topic
+	topics := []Topic{}
+	for name, e := range r.State().entries.From(after) {
+		if limit > 0 && len(topics) == limit {
+			break
+		}
+		if name != after {
+			topics = append(topics, e.Topic)
+		}
 	}
 	return topics
 }
@@ -140,9 +136,9 @@ func (s *State) HasPassword(name string, hash []byte) bool {
 // Users implements [Store].
 func (r *Replica) Users() []User {
 	s := r.State()
-	users := make([]User, len(s.users))
-	for i, u := range s.users {
-		users[i] = User(*u).clone()
+	users := make([]User, 0, s.users.Len())
+	for u := range s.users.Values() {
+		users = append(users, User(*u).clone())
 	}
 	return users
 }

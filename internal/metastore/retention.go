@@ -2,7 +2,6 @@ package metastore
 
 import (
 	"math"
-	"slices"
 
 	"narad/internal/base"
 )
@@ -87,8 +86,7 @@ func (s *State) lacksWorkers(e *entry) bool {
 	forWorkers := e.DeliveryPaused || e.Backoff != "" || e.MaxDeliveries > 0 || e.Limits != Limits{}
 	// Making the link clears the marks, but they can be set again while it exists: when an operator
 	// removes a message from a parent, in this release and in directory format 1.
-	isSource := func(other *entry) bool { return other.DeadLetterTopic == e.Name }
-	return !forWorkers && !slices.ContainsFunc(s.entries, isSource)
+	return !forWorkers && !s.TakesDeadLetters(e.Name)
 }
 
 // RunsItsJobs reports whether a topic has had workers, and keeps each job until they have done it.

@@ -128,11 +128,9 @@ func (s *State) propagateRetry(name string, before *entry) error {
 	}
 	switch {
 	case e == nil:
-		for _, source := range s.entries {
-			if source.DeadLetterTopic == name {
-				source = s.editEntry(source.Name)
-				source.MaxDeliveries, source.DeadLetterTopic = 0, ""
-			}
+		for name := range s.deadLetterSources(name) {
+			source := s.editEntry(name)
+			source.MaxDeliveries, source.DeadLetterTopic = 0, ""
 		}
 		return nil
 	case !e.Tracked:
@@ -143,7 +141,11 @@ func (s *State) propagateRetry(name string, before *entry) error {
 	if s.Marks(e.DeadLetterTopic) != (Marks{}) && s.Knows(LevelExpire) == nil {
 		s.editEntry(e.DeadLetterTopic).Marks = Marks{}
 	}
-	return s.checkRetry()
+	// The rest of the state was valid, so a fault must be in a link to or from this topic.
+	if err := s.checkRetry(e); err != nil || !s.TakesDeadLetters(name) {
+		return err
+	}
+	return s.checkTarget(name)
 }
 
 // trackDownstream makes the topics downstream of a tracked one tracked. A child that has no
@@ -174,9 +176,10 @@ func (s *State) trackDownstream(name string, before *entry) {
 // dedup returns the deduplication settings in a comparable form.
 func (r Retry) dedup() [2]int64 { return [2]int64{r.DedupWindowMs, int64(r.DedupRecords)} }
 
-// checkRetry returns an error wrapping ErrRetryConflict unless s satisfies M13. It searches the
-// links depth first: meeting a topic whose search has not finished reveals a cycle.
-func (s *State) checkRetry() error {
+// checkRetry returns an error wrapping ErrRetryConflict unless the links downstream of some topics
+// satisfy M13. It searches them depth first: meeting a topic whose search has not finished reveals
+// a cycle.
+func (s *State) checkRetry(from ...*entry) error {
 	finished := map[string]bool{} // false while the search is below the topic
 	var search func(e *entry) error
 	search = func(e *entry) error {
@@ -204,7 +207,7 @@ func (s *State) checkRetry() error {
 		finished[e.Name] = true
 		return nil
 	}
-	for _, e := range s.entries {
+	for _, e := range from {
 		if e.Tracked && (e.DeadLetterTopic != "" || len(e.Children) > 0) {
 			if err := search(e); err != nil {
 				return err

@@ -50,7 +50,7 @@ func TestRetryLinksStayValid(t *testing.T) {
 // requireValidLinks checks M13 without the code that enforces it.
 func requireValidLinks(t require.TestingT, before, s *State) {
 	feeds := func(from, to *entry) bool { return to.Parent == from.Name || from.DeadLetterTopic == to.Name }
-	for _, e := range s.entries {
+	for e := range s.entries.Values() {
 		was, _ := before.Topic(e.Name)
 		require.True(t, e.Tracked || !was.Tracked, "%s is no longer tracked", e.Name)
 		require.Equal(t, e.MaxDeliveries == 0, e.DeadLetterTopic == "")
@@ -62,7 +62,7 @@ func requireValidLinks(t require.TestingT, before, s *State) {
 		}
 		reached := []*entry{e}
 		for i := 0; i < len(reached); i++ {
-			for _, next := range s.entries {
+			for next := range s.entries.Values() {
 				if feeds(reached[i], next) && !slices.Contains(reached[1:], next) {
 					require.NotEqual(t, e.Name, next.Name, "a cycle")
 					require.True(t, next.Tracked || !e.Tracked, "%s is not tracked", next.Name)
@@ -79,14 +79,14 @@ func TestRetryLinksAreCheckedOnLoad(t *testing.T) {
 		{{Topic: trackedTopic("a", "b")}, {Topic: linkableTopic("b")}},
 		{{Topic: trackedTopic("a", "b")}, {Topic: trackedTopic("b", "a")}},
 	} {
-		_, err := (&State{entries: entries}).checked()
+		_, err := (&stored{Topics: entries}).state(0)
 		require.ErrorIs(t, err, ErrRetryConflict)
 	}
 }
 
 func TestRemoteChildIsNoDeadLetterTopic(t *testing.T) {
 	parent := &entry{Topic: linkableTopic("parent"), Children: []Link{{Child: "far", Remote: &RemoteLink{}}}}
-	s := &State{entries: []*entry{parent}}
+	s := unchecked(0, parent)
 	_, err := s.Apply(Change{Op: opCreate, Topic: new(trackedTopic("a", "far"))})
 	require.ErrorContains(t, err, "far cannot be both a child and a dead-letter topic")
 }

@@ -47,17 +47,6 @@ func (s *State) SchemaBytes(topic string) int64 {
 	return 0
 }
 
-// SchemaUsage returns the bytes that count towards MaxTotalSchemaBytes, for all topics and for
-// those of one owner. It is linear in the number of topics.
-func (s *State) SchemaUsage(owner string) (total, owned int64) {
-	for _, e := range s.entries {
-		if e.Owner == owner {
-			owned += schemaBytes(e.Schemas)
-		}
-	}
-	return s.schemas, owned
-}
-
 // compactDocument returns a copy of document without insignificant whitespace.
 func compactDocument(document json.RawMessage) (json.RawMessage, error) {
 	var b bytes.Buffer

@@ -1,11 +1,10 @@
 package metastore
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 
 	"narad/internal/base"
+	"narad/internal/treemap"
 )
 
 // A topic that a state lacks may have been deleted, or the state may be older than the topic or
@@ -26,42 +25,44 @@ type topicTombstone struct {
 
 // HasTopicTombstone reports whether an incarnation is known to have been deleted or purged.
 func (s *State) HasTopicTombstone(id base.Incarnation) bool {
-	_, found := s.findTombstone(id)
+	_, found := s.tombstones.byID.Get(string(id))
 	return found
 }
 
-func (s *State) findTombstone(id base.Incarnation) (int, bool) {
-	return slices.BinarySearchFunc(s.tombstones, id, func(t topicTombstone, id base.Incarnation) int {
-		return cmp.Compare(t.ID, id)
-	})
+// tombstones is a state's set of topic tombstones. A copy is independent of the original.
+type tombstones struct {
+	byID, byAge treemap.Map[topicTombstone]
 }
 
-// addTombstone records that an incarnation ends with the change of that sequence. If there are too
-// many tombstones, it drops the oldest.
-func (s *State) addTombstone(id base.Incarnation, sequence uint64) {
-	at, found := s.findTombstone(id)
-	if found {
+func (t topicTombstone) ageKey() string { return fmt.Sprintf("%016x%s", t.Sequence, t.ID) }
+
+// add adds a tombstone, unless its incarnation has one. If there are too many, it drops the oldest.
+func (ts *tombstones) add(t topicTombstone) {
+	if _, found := ts.byID.Get(string(t.ID)); found {
 		return
 	}
-	all := slices.Concat(s.tombstones[:at], []topicTombstone{{id, sequence}}, s.tombstones[at:])
-	if len(all) > MaxTopicTombstones {
-		oldest := 0
-		for i, t := range all {
-			if t.Sequence < all[oldest].Sequence {
-				oldest = i
-			}
-		}
-		all = slices.Delete(all, oldest, oldest+1)
+	ts.set(t, true)
+	if ts.byID.Len() <= MaxTopicTombstones {
+		return
 	}
-	s.tombstones = all
+	for oldest := range ts.byAge.Values() {
+		ts.set(oldest, false)
+		break
+	}
 }
 
-// checkTombstones validates the tombstones of a loaded state.
-func (s *State) checkTombstones() error {
-	for i, t := range s.tombstones {
-		if t.ID == "" || (i > 0 && s.tombstones[i-1].ID >= t.ID) {
+func (ts *tombstones) set(t topicTombstone, present bool) {
+	set(&ts.byID, string(t.ID), t, present)
+	set(&ts.byAge, t.ageKey(), t, present)
+}
+
+// load validates and adds stored tombstones.
+func (ts *tombstones) load(all []topicTombstone) error {
+	for i, t := range all {
+		if t.ID == "" || (i > 0 && all[i-1].ID >= t.ID) {
 			return fmt.Errorf("topic tombstone %d is out of order", i)
 		}
+		ts.set(t, true)
 	}
 	return nil
 }

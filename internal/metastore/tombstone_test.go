@@ -42,13 +42,13 @@ func TestOldestTopicTombstoneIsDropped(t *testing.T) {
 	before := &State{sequence: MaxTopicTombstones}
 	for n := range MaxTopicTombstones { // the highest ID is the oldest
 		old := topicTombstone{incarnation(n + 1).ID, uint64(MaxTopicTombstones - n)}
-		before.tombstones = append(before.tombstones, old)
+		before.tombstones.add(old)
 	}
 	store, newest, oldest := Scratch(before), incarnation(0), incarnation(MaxTopicTombstones)
 	require.NoError(t, store.Create(newest))
 	require.NoError(t, store.Delete("t", newest.ID))
 	after := store.State()
-	require.Len(t, after.tombstones, MaxTopicTombstones)
+	require.Len(t, after.stored().Tombstones, MaxTopicTombstones)
 	require.True(t, after.HasTopicTombstone(newest.ID))
 	require.False(t, after.HasTopicTombstone(oldest.ID))
 	require.True(t, before.HasTopicTombstone(oldest.ID), "a state is immutable")
@@ -61,5 +61,5 @@ func TestOldestTopicTombstoneIsDropped(t *testing.T) {
 	require.NoError(t, err)
 	loaded, err := LoadState(after.sequence, slices.Values(records))
 	require.NoError(t, err)
-	require.True(t, slices.Equal(after.tombstones, loaded.tombstones))
+	require.True(t, slices.Equal(after.stored().Tombstones, loaded.stored().Tombstones))
 }

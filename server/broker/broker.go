@@ -136,7 +136,7 @@ func New(q Queue, o Options) *Broker {
 	if b.Secured() {
 		b.polls.env = b.Env()
 		b.polls.parked = map[*Call]struct{}{}
-		b.Env().OnDone(b.stopping, store.Watch(b.polls.stateChanged))
+		b.Env().OnDone(b.stopping, store.Watch(func() { b.polls.stateChanged(store) }))
 	}
 	b.passwords = sync.OnceValues(func() (*auth.Authenticator, error) {
 		if b.Secured() {

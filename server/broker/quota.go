@@ -16,24 +16,6 @@ type footprint struct {
 	cursors    int64 // one per child and parent partition
 }
 
-func (f *footprint) add(g footprint) {
-	f.partitions += g.partitions
-	f.cursors += g.cursors
-}
-
-// footprints returns the footprint of all topics, and of those that a user owns.
-func footprints(s *metastore.State, user string) (all, owned footprint) {
-	for t, children := range s.AllTopics() {
-		partitions := int64(t.Partitions)
-		f := footprint{partitions: partitions, cursors: partitions * int64(len(children))}
-		all.add(f)
-		if t.Owner == user {
-			owned.add(f)
-		}
-	}
-	return all, owned
-}
-
 // requireQuota refuses a change that would give the user's topics more than their share, and paces
 // any other. growth returns what the change would add to a state.
 func (c *Call) requireQuota(growth func(*metastore.State) footprint) error {
@@ -62,11 +44,11 @@ func (b *Broker) checkQuota(s *metastore.State, user string, added footprint) er
 	partitions := quota(limitPartitions, int64(b.opts.OpenFiles()/4))
 	cursors := quota(limitChildren, b.limits.Cursors)
 
-	all, owned := footprints(s, user)
-	if err := partitions.Check(all.partitions, owned.partitions, added.partitions); err != nil {
+	all, owned := s.Usage(user)
+	if err := partitions.Check(all.Partitions, owned.Partitions, added.partitions); err != nil {
 		return err
 	}
-	return cursors.Check(all.cursors, owned.cursors, added.cursors)
+	return cursors.Check(all.Cursors, owned.Cursors, added.cursors)
 }
 
 // requireSchemaQuota makes the change conditional on the user's share of the schema quota. growth
@@ -78,7 +60,7 @@ func (c *Call) requireSchemaQuota(growth func(*metastore.State) int64) {
 		if added <= 0 || c.isAdminIn(s) {
 			return nil
 		}
-		all, owned := s.SchemaUsage(c.User())
-		return refusalError(c.b.limits.SchemaBytes.Check(all, owned, added))
+		all, owned := s.Usage(c.User())
+		return refusalError(c.b.limits.SchemaBytes.Check(all.SchemaBytes, owned.SchemaBytes, added))
 	})
 }

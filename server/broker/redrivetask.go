@@ -105,7 +105,7 @@ func (c *Call) StartRedriveTask(topic, to string, perSecond int) (task RedriveTa
 	if to == topic {
 		return task, Errorf(CodeInvalidArgument, "a redrive must go to another topic")
 	}
-	if !isDeadLetterTopic(c.b.state(), topic) {
+	if !c.b.state().TakesDeadLetters(topic) {
 		return task, ErrNotDeadLetterTopic
 	}
 	if _, err := c.CountMessages(topic); err != nil { // for its flush
@@ -126,15 +126,6 @@ func (c *Call) StartRedriveTask(topic, to string, perSecond int) (task RedriveTa
 		}
 		return slices.Insert(tasks[:min(len(tasks), KeptRedriveTasks-1)], 0, task), nil
 	})
-}
-
-func isDeadLetterTopic(s *metastore.State, name string) bool {
-	for t := range s.AllTopics() {
-		if t.DeadLetterTopic == name {
-			return true
-		}
-	}
-	return false
 }
 
 // backlog returns the number of messages that are ready or leased. It fails unless it knows all.
@@ -198,35 +189,48 @@ func (b *Broker) RunRedriveTasks() {
 	runners := b.Env().NewGroup()
 	defer runners.Wait()
 
+	var seen *metastore.State
 	ended := map[string]*env.Event{} // of the topics that have a runner
 	for ; !b.Stopping(); changed.Park() {
-		maps.DeleteFunc(ended, func(_ string, end *env.Event) bool { return end.IsSet() })
-		for t := range b.state().AllTopics() {
-			if _, ours := b.taskToRun(t); !ours || ended[t.Name] != nil {
+		state := b.state()
+		names := state.ChangedTopics(seen)
+		seen = state
+		for _, name := range slices.Sorted(maps.Keys(ended)) {
+			if ended[name].IsSet() {
+				delete(ended, name)
+				names = append(names, name) // a task may have started since runTasks last looked
+			}
+		}
+		for _, name := range names {
+			t, _ := state.Topic(name)
+			if _, ours := b.taskToRun(state, &t); !ours || ended[name] != nil {
 				continue
 			}
 			end := b.Env().NewEvent()
-			ended[t.Name] = end
+			ended[name] = end
 			runners.Go("redrive task", func() {
-				b.runTasks(t.Name)
+				b.runTasks(name)
 				end.Set()
-				changed.Unpark() // a task may have started since runTasks last looked
+				changed.Unpark()
 			})
 		}
 	}
 }
 
-func (b *Broker) taskToRun(t *metastore.Topic) (*RedriveTask, bool) {
+// taskToRun returns the running task of a topic in a state, if it falls to this node there.
+func (b *Broker) taskToRun(state *metastore.State, t *metastore.Topic) (*RedriveTask, bool) {
 	task, running := runningTask(tasksOf(t))
-	return task, running && !b.Stopping() && b.owns(t.Name, 0)
+	ours := !b.clustered || state.Placement(t.Name).Serves(b.queue.ID(), 0)
+	return task, running && ours && !b.Stopping()
 }
 
 // runTasks runs rounds until the topic has no task for this node.
 func (b *Broker) runTasks(topic string) {
 	var unsaved RedriveTask // its Moved counts messages that the stored task does not include yet
 	for {
-		t, _ := b.state().Topic(topic)
-		task, ours := b.taskToRun(&t)
+		state := b.state()
+		t, _ := state.Topic(topic)
+		task, ours := b.taskToRun(state, &t)
 		if !ours {
 			return
 		}

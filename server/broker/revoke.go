@@ -5,6 +5,7 @@ import (
 
 	"narad/engine/private"
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/server/broker/auth"
 )
 
@@ -38,7 +39,8 @@ type polls struct {
 	env     *env.Env
 	mu      sync.Mutex
 	parked  map[*Call]struct{}
-	pending bool // a recheck is about to run
+	pending bool             // a recheck is about to run
+	seen    *metastore.State // by the last stateChanged
 }
 
 // add watches a call until remove is called.
@@ -59,10 +61,13 @@ func (p *polls) remove(c *Call) {
 }
 
 // stateChanged is called for each new metastore state, and must not block.
-func (p *polls) stateChanged() {
+func (p *polls) stateChanged(store metastore.Store) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.parked) > 0 && !p.pending {
+	before := p.seen
+	p.seen = store.State()
+	// Credentials and the right to consume depend on the users alone.
+	if len(p.parked) > 0 && !p.pending && !p.seen.SameUsers(before) {
 		p.pending = true
 		p.env.Go("recheck polls", p.recheck)
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
+	"sync/atomic"
 
 	"narad/internal/metastore"
 	"narad/server/broker/schema"
@@ -14,11 +16,21 @@ import (
 type schemas struct {
 	store   metastore.Store
 	checker *schema.Checker
+	seen    atomic.Pointer[metastore.State] // by the last releaseUnused
 }
 
 // releaseUnused drops the compiled schemas that were deleted or superseded.
 func (s *schemas) releaseUnused() {
 	state := s.store.State()
+	before := s.seen.Swap(state)
+	superseded := func(topic string) bool {
+		was, wasID := before.LatestSchema(topic)
+		now, id := state.LatestSchema(topic)
+		return was.Version > 0 && (now.Version != was.Version || id != wasID)
+	}
+	if before != nil && !slices.ContainsFunc(state.ChangedTopics(before), superseded) {
+		return
+	}
 	s.checker.Retain(func(key schema.Key) bool {
 		latest, id := state.LatestSchema(key.Topic)
 		return latest.Version == key.Version && string(id) == key.ID

@@ -43,7 +43,7 @@ func (sh *Shared) NewThrottle(topic Topic) *Throttle {
 }
 
 // Follow applies a topic's settings. The topic must already list all its partitions. In a cluster
-// Follow must also be called for every new state of the metastore.
+// Follow must also be called whenever the topic's placement has changed.
 func (t *Throttle) Follow(s *metastore.Topic) {
 	limits := routing.TopicLimits{Concurrency: int(s.Concurrency), Partitions: int(s.Partitions)}
 	if s.Rate.IsSet() {

@@ -42,6 +42,7 @@ var simulated = []string{
 	"internal/invariant",
 	"internal/metastore",
 	"internal/minheap",
+	"internal/treemap",
 	"internal/openfiles",
 	"internal/record",
 	"engine/routing",

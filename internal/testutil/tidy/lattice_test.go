@@ -17,7 +17,7 @@ import (
 // must be listed, and planned ones may be.
 const lattice = `
 NONE < env/vfs # a disk has no clock and no tasks, so it can be simulated below both
-NONE < internal/fifo, internal/minheap, internal/base, internal/invariant # generic containers, identifiers and assertions
+NONE < internal/fifo, internal/minheap, internal/treemap, internal/base, internal/invariant # generic containers, identifiers and assertions
 env/vfs, internal/base < internal/statefile # formats of small files
 env/vfs < internal/openfiles # descriptors are counted regardless of content
 env/vfs < internal/zeroed # every log tells a torn write from corruption by the same sign
@@ -31,7 +31,7 @@ env, internal/record, internal/invariant, internal/zeroed, internal/minheap < in
 env < internal/pace # every rate limit shares it
 inflight, internal/pace, internal/minheap < engine/ledger # it decides what is due, and never reads a message
 NONE < internal/phrase # any layer can name the fields in its errors
-env, internal/base, internal/phrase < internal/metastore # metadata is independent of message storage
+env, internal/base, internal/phrase, internal/treemap < internal/metastore # metadata is independent of message storage
 env, internal/invariant, internal/fifo < engine/waitqueue # waiters depend only on tasks and clocks
 env, internal/statefile < engine/age # message ages depend only on clocks, and the file that remembers them
 internal/pace < server/internal/admit # it counts units, whatever the resource
