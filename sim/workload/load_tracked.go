@@ -291,12 +291,12 @@ func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	}
 }
 
-// isTooLateToConfirm reports whether n is a single node that is closing its engine. A server would
-// have finished or cut off its responses by then, but here a stop can come in the middle of a
-// consume. That response is therefore lost.
+// isTooLateToConfirm reports whether n is closing. A server would have finished or cut off its
+// responses by then, but here a stop can come in the middle of a consume. That response is
+// therefore lost.
 func (n *node) isTooLateToConfirm() bool {
 	_, isStopping := n.openFaults[openFault{what: stopping}]
-	return isStopping && len(n.run.nodes) == 1
+	return isStopping
 }
 
 // abandon loses a response on its way to the consumer. Either the server notices and gives the
