@@ -1,8 +1,8 @@
 // Package bench measures the engine and its parts on the machine's own disk, without HTTP.
 // [Choose] finds the commit interval that suits a given load.
 //
-// Its Go benchmarks compare produces with bare writes and syncs, and measure how costs grow with
-// the number of topics, partitions, consumers, children and messages.
+// Its Go benchmarks compare produces with bare writes and syncs, and measure idle memory and the
+// cost of children. Package bench/width measures how costs grow.
 //
 // Results are ratios within one run. A shared disk's speed changes from minute to minute, so the
 // alternatives are measured in alternating rounds.

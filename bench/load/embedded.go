@@ -199,7 +199,7 @@ func (t *inProcess) batches() bool      { return true }
 func (t *inProcess) cpu() time.Duration { return OwnCPU() }
 func (t *inProcess) counts() tap.Counts { return t.files.Counts() }
 
-func (t *inProcess) awaitIdle() time.Duration {
+func (t *inProcess) AwaitIdle() time.Duration {
 	begin := time.Now()
 	for time.Since(begin) < idleLimit {
 		if i := t.engine.Ingress(); i.Next == i.Checkpoint {

@@ -68,7 +68,7 @@ type library struct {
 func (t *library) createTopic(string, int, bool) error { return nil }
 func (t *library) park(int) (func(), error)            { return func() {}, nil }
 func (t *library) cpu() time.Duration                  { return t.serverCPU() }
-func (t *library) awaitIdle() time.Duration            { return awaitIdle(t.cpu, idleLimit) }
+func (t *library) AwaitIdle() time.Duration            { return AwaitIdle(t.cpu, idleLimit) }
 func (t *library) counts() tap.Counts                  { return tap.Counts{} }
 func (t *library) batches() bool                       { return false }
 func (t *library) local() bool                         { return false }

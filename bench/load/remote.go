@@ -50,7 +50,7 @@ func (t *remote) cpu() time.Duration {
 	return d
 }
 
-func (t *remote) awaitIdle() time.Duration { return t.server.AwaitIdle(idleLimit) }
+func (t *remote) AwaitIdle() time.Duration { return t.server.AwaitIdle(idleLimit) }
 func (t *remote) counts() tap.Counts       { return tap.Counts{} }
 
 func (t *remote) start(

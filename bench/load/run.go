@@ -21,7 +21,7 @@ type target interface {
 	) (wait func() error, abandon func(), err error)
 	park(n int) (stop func(), err error) // parks consumers on idle topics
 	cpu() time.Duration
-	awaitIdle() time.Duration // waits for deferred work and returns how long it took
+	AwaitIdle() time.Duration // waits for deferred work and returns how long it took
 	counts() tap.Counts
 	batches() bool // requests may contain several messages
 	local() bool   // the target runs in this process
@@ -257,7 +257,7 @@ func (r *runner) drain() (Result, error) {
 	if err := r.fill(fill); err != nil {
 		return r.checked(Result{Spec: r.s}, err)
 	}
-	r.t.awaitIdle()
+	r.t.AwaitIdle()
 
 	r.cs = r.consumers(r.s.Clients)
 	r.phase.consume.Store(true)
@@ -325,7 +325,7 @@ func (r *runner) full() (Result, error) {
 
 // idle runs Idle mode, which measures the cost of parked consumers.
 func (r *runner) idle() (Result, error) {
-	r.t.awaitIdle()
+	r.t.AwaitIdle()
 	begin, end := r.measure()
 	return r.checked(r.result(begin, end), nil)
 }
@@ -334,7 +334,7 @@ func (r *runner) idle() (Result, error) {
 func (r *runner) result(begin, end reading) Result {
 	res := Result{
 		Spec: r.s, Embedded: r.t.local(), Measured: time.Duration(end.at - begin.at),
-		Deferred: r.t.awaitIdle(),
+		Deferred: r.t.AwaitIdle(),
 	}
 	rest := r.read()
 

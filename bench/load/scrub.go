@@ -144,7 +144,7 @@ func (s *Server) watch(done func(private.ScrubStatus) bool) (peak int64, open in
 		}
 		ended = done(status)
 	}
-	process, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.process.Pid()))
+	usage, err := UsageOf(s.process.Pid())
 	if err != nil {
 		return 0, 0, err
 	}
@@ -152,9 +152,8 @@ func (s *Server) watch(done func(private.ScrubStatus) bool) (peak int64, open in
 	if err != nil {
 		return 0, 0, err
 	}
-	kib, peakErr := numberAfter("VmHWM:", process)
 	open, err = numberAfter("narad_open_partition_logs", metrics)
-	return int64(kib) << 10, open, errors.Join(peakErr, err)
+	return usage.Peak, open, err
 }
 
 // rateOf runs a load, and deletes its topic. If scrubs is set, a pass runs throughout.

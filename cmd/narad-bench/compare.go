@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -102,8 +101,7 @@ Debian installs them. It does not touch servers that are already running.`,
 	f.DurationVar(&o.Duration, "duration", 4*time.Second, "measured time of each run")
 	f.IntVar(&o.Rounds, "rounds", 3, "number of runs behind each median")
 	f.IntVar(&o.Nodes, "nodes", 1, "number of servers, 1 or 3")
-	f.StringArrayVar(&o.Narad, "narad", nil,
-		strings.Replace(naradUsage, ";", "; repeat it to compare builds;", 1))
+	f.StringArrayVar(&o.Narad, "narad", nil, buildsUsage)
 	f.StringVar(&out, "out", "figures", `directory for the table and the plot; "" writes no files`)
 	return c
 }

@@ -5,6 +5,7 @@
 //	narad-bench load      throughput and latency, over HTTP or embedded
 //	narad-bench isolation a bystander's latency under each kind of attack
 //	narad-bench scrub     what a background scrub costs a server under load
+//	narad-bench width     how the cost of each feature grows with its size
 //	narad-bench all       load and cadence, into one directory
 //
 // Each command prints tables. It can also write JSON and an HTML page with plots.
@@ -101,7 +102,7 @@ func (a *app) root() *cobra.Command {
 		"write a CPU profile of this process to this file, for go tool pprof")
 	root.AddCommand(a.offerVolume(a.cadenceCommand()), a.loadCommand(),
 		a.isolationCommand(), a.attackCommand(), a.allCommand(), a.offerVolume(a.compareCommand()),
-		a.volumeCommand(), a.scrubCommand())
+		a.volumeCommand(), a.scrubCommand(), a.widthCommand())
 	flagtext.AdaptAll(root)
 	return root
 }
@@ -109,6 +110,9 @@ func (a *app) root() *cobra.Command {
 // naradUsage is the help text for --narad.
 const naradUsage = "narad binary for servers; default: the one next to this binary, " +
 	"or a new build"
+
+// buildsUsage is the help text for a --narad that may be repeated.
+var buildsUsage = strings.Replace(naradUsage, ";", "; repeat it to compare builds;", 1)
 
 // options returns the options for package bench.
 func (a *app) options(dir string) bench.Options {

@@ -133,9 +133,9 @@ env/vfs, internal/webstyle < bench/report # it renders results regardless of the
 segment, internal/statefile < bench/internal/tap # it counts file operations, whoever issues them
 engine, bench/report, bench/internal/tap, internal/testutil/testcluster < bench/load # it drives the engine, or any server over HTTP
 bench/load < bench # it measures the engine without HTTP
-bench/load, client < bench/compare # it treats every server as a black box
+bench/load, client < bench/compare, bench/width # they treat every server as a black box
 NONE < bench/volume # it is a disk for any system
-bench, bench/compare, bench/volume, server/declare/flagtext, internal/version < cmd/narad-bench # it shares no code with the server that it starts
+bench, bench/compare, bench/volume, bench/width, server/declare/flagtext, internal/version < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
 NONE < server/sqs/clienttest # it has only tests, which treat the server as a black box
 NONE < server/compattest # it has only tests
@@ -166,7 +166,7 @@ server/config, server/daemon # the process: its environment, files, signals and 
 server/offline/inspect # its reports name real paths
 server/offline/repair # it works from those reports
 server/observe/metrics, server/observe/console, server/observe/tracing # serve pages, measure the disk, send traces
-bench, bench/report, bench/load, bench/compare, bench/volume # measure real disks, processes and sockets
+bench, bench/report, bench/load, bench/compare, bench/volume, bench/width # measure real disks, processes and sockets
 sim # prints stacks when a run is stuck
 sim/fronts # calls HTTP handlers; nothing is opened
 sim/mutants # builds and runs mutated binaries
