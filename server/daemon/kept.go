@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// A list is reused for restFactor times as long as its search took, within these limits, because
-	// peers ask for a node's status often.
+	// A list is reused for restFactor times as long as its search took, within these limits,
+	// because peers ask for a node's status often.
 	restFactor             = 100
 	minKeptFor, maxKeptFor = time.Second, 5 * time.Minute
 
 	// A status waits routineKeptWait for a search, which suffices for a few hundred topics. If the
-	// last list may well be wrong it waits urgentKeptWait, half of what a peer allows for the status.
+	// last list may well be wrong it waits urgentKeptWait, half of what a peer allows a status.
 	routineKeptWait, urgentKeptWait = 50 * time.Millisecond, time.Second
 
 	maxKept = 100

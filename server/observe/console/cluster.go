@@ -73,8 +73,8 @@ type round struct {
 type rounds struct {
 	brief bool // they serve scrapes; see [Console.nodeReport]
 
-	// viewing is held while a request has a clusterView, whose size grows with the number of topics.
-	// It is never held while waiting for a peer or a client.
+	// viewing is held while a request has a clusterView, whose size grows with the number of
+	// topics. It is never held while waiting for a peer or a client.
 	viewing sync.Mutex
 
 	mu      sync.Mutex // guards the fields below
