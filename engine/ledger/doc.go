@@ -34,7 +34,7 @@
 // Leases belong to package inflight, which calls the ledger through [inflight.Ledger]. The caller
 // stores the ledger in a journal, which starts with a checkpoint of the whole state. At regular
 // intervals, called ticks, it appends a batch with the changes since the last one. [Journal],
-// [WriteRun] and [Read] implement the files.
+// [WriteRuns] and [Read] implement the files.
 //
 // Two kinds of topic add rules for messages that share a key. An ordered topic delivers them in
 // offset order, and a message that waits for an earlier one is held. A fair topic keeps the due
@@ -106,6 +106,7 @@
 //	order.go               ordered topics
 //	scheduler.go           which due entry is delivered next
 //	fair*.go, lines.go     fair topics
+//	regroup.go             keeping searches by offset short
 //	named.go               what an operator can do to a message
 //	mirror.go              the journal of a replicated partition
 //	share.go               dividing a node's memory among its ledgers

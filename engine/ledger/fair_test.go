@@ -69,13 +69,13 @@ func (r *fairRig) wait(d time.Duration) {
 }
 
 func (r *fairRig) finish(s *Spill) {
-	var run Run
+	var runs []Run
 	if !r.failSpills {
 		var err error
-		run, err = WriteRun(r.dir, new(sync.Mutex), s)
+		runs, err = WriteRuns(r.dir, new(sync.Mutex), s)
 		require.NoError(r.t, err)
 	}
-	r.EndSpill(run)
+	r.EndSpill(runs)
 }
 
 // catchUp does all the work that needs no consumer.

@@ -3,7 +3,6 @@ package ledger
 import (
 	"io/fs"
 	"slices"
-	"sync"
 	"syscall"
 	"testing"
 
@@ -24,7 +23,7 @@ type fileStep struct {
 func lifeCycle(dir vfs.Dir) []fileStep {
 	var run Run
 	spill := func(s Spill) (err error) {
-		run, err = WriteRun(dir, new(sync.Mutex), &s)
+		run, err = writeRun(dir, &s)
 		return err
 	}
 	state := func(mark int64) State { return State{Mark: mark, Runs: []Run{run}} }

@@ -282,15 +282,17 @@ func (m *machine) splitRefill() {
 
 func (m *machine) splitSpill() {
 	if m.spill == nil {
-		m.spill = m.ledger.BeginSpill()
+		if m.spill = m.ledger.BeginSpill(); m.spill == nil && len(m.ledger.runs) > 0 {
+			m.spill = m.ledger.BeginRegroup(m.ledger.runs[0].High - 1)
+		}
 		return
 	}
-	var run Run
+	var runs []Run
 	m.onDisk(func() (err error) {
-		run, err = WriteRun(m.dir, new(sync.Mutex), m.spill)
+		runs, err = WriteRuns(m.dir, new(sync.Mutex), m.spill)
 		return err
 	})
-	m.ledger.EndSpill(run)
+	m.ledger.EndSpill(runs)
 	m.spill = nil
 }
 

@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -48,7 +47,7 @@ func TestQuarantineSurvivesCrashes(t *testing.T) {
 	require.NoError(t, err)
 	s := State{Mark: 2}
 	for i := range s.Mark {
-		run, err := WriteRun(dir, new(sync.Mutex), &Spill{ID: uint64(i), Entries: []Entry{{Offset: i}}})
+		run, err := writeRun(dir, &Spill{ID: uint64(i), Entries: []Entry{{Offset: i}}})
 		require.NoError(t, err)
 		s.Runs = append(s.Runs, run)
 	}

@@ -295,42 +295,80 @@ func (r Run) Find(dir vfs.Dir, offsets []int64) (found []int64, _ error) {
 	return found, nil
 }
 
-// WriteRun durably writes the run that s describes (L3). naming is the lock that serializes changes
-// to the directory's entries, and WriteRun holds it only while it creates or removes the file.
-// After an error it tries to remove the file.
-func WriteRun(dir vfs.Dir, naming sync.Locker, s *Spill) (_ Run, err error) {
-	run := Run{ID: s.ID, Key: s.key}
+// WriteRuns durably writes the runs that s describes (L3): one, unless s is a regrouping. naming is
+// the lock that serializes changes to the directory's entries, and WriteRuns holds it only while it
+// creates or removes the files. After an error it tries to remove them.
+func WriteRuns(dir vfs.Dir, naming sync.Locker, s *Spill) (runs []Run, err error) {
+	starts, err := s.divide(dir)
+	if err != nil {
+		return nil, err
+	}
+	writers := make([]runWriter, 1+len(s.moreIDs))
+	for i, id := range slices.Concat([]uint64{s.ID}, s.moreIDs) {
+		writers[i].run = Run{ID: id, Key: s.key}
+	}
 	defer func() {
-		if err != nil {
-			naming.Lock()
-			defer naming.Unlock()
-			dir.Remove(run.Name())
+		for _, w := range writers {
+			w.close(dir, naming, err != nil)
 		}
 	}()
-
-	naming.Lock()
-	f, err := dir.Create(run.Name())
-	if err == nil {
-		defer f.Close()
-		err = dir.Sync()
+	if err := createRuns(dir, naming, writers); err != nil {
+		return nil, err
 	}
-	naming.Unlock()
+
+	s.failed = make([]int64, len(writers))
+	err = s.merge(dir, func(e Entry) {
+		i, _ := slices.BinarySearch(starts, e.Offset+1)
+		w := &writers[i]
+		w.buf.Write(w.run.appendEntry(w.buf.AvailableBuffer(), e))
+		s.failed[i] += e.failed()
+	})
 	if err != nil {
-		return Run{}, err
+		return nil, err
 	}
+	for _, w := range writers {
+		if err := w.buf.Flush(); err != nil { // reports the first failed Write
+			return nil, err
+		}
+		if err := w.file.Sync(); err != nil {
+			return nil, err
+		}
+		runs = append(runs, w.run)
+	}
+	return runs, nil
+}
 
-	w := bufio.NewWriterSize(io.NewOffsetWriter(f, 0), runChunk*runEntrySize)
-	put := func(e Entry) { w.Write(run.appendEntry(w.AvailableBuffer(), e)) }
-	if err := s.merge(dir, put); err != nil {
-		return Run{}, err
+// runWriter is a run that is being written.
+type runWriter struct {
+	run  Run
+	file vfs.File // nil until it is created
+	buf  *bufio.Writer
+}
+
+// createRuns creates the writers' files, and makes their names durable.
+func createRuns(dir vfs.Dir, naming sync.Locker, writers []runWriter) error {
+	naming.Lock()
+	defer naming.Unlock()
+	for i := range writers {
+		w := &writers[i]
+		f, err := dir.Create(w.run.Name())
+		if err != nil {
+			return err
+		}
+		w.file, w.buf = f, bufio.NewWriterSize(io.NewOffsetWriter(f, 0), runChunk*runEntrySize)
 	}
-	if err := w.Flush(); err != nil { // reports the first failed Write
-		return Run{}, err
+	return dir.Sync()
+}
+
+func (w runWriter) close(dir vfs.Dir, naming sync.Locker, remove bool) {
+	if w.file != nil {
+		w.file.Close()
 	}
-	if err := f.Sync(); err != nil {
-		return Run{}, err
+	if remove {
+		naming.Lock()
+		defer naming.Unlock()
+		dir.Remove(w.run.Name())
 	}
-	return run, nil
 }
 
 // merge passes the entries of the spill and of the runs that it absorbs to put, in order.
@@ -358,7 +396,6 @@ func (s *Spill) merge(dir vfs.Dir, put func(Entry)) error {
 			s.recalled = append(s.recalled, e)
 		} else {
 			put(e)
-			s.failed += e.failed()
 		}
 		first.entries = first.entries[1:]
 	}

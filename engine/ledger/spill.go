@@ -8,19 +8,21 @@ import (
 // mergeWidth is the most runs that a spill merges into its new run, once the ledger has maxRuns.
 const mergeWidth = 16
 
-// Spill describes a run that [WriteRun] is to write. A spill frees memory in three steps:
+// Spill describes a run that [WriteRuns] is to write. A spill frees memory in three steps:
 // [Ledger.BeginSpill] takes entries out of their queues, the caller writes the run without holding
 // the ledger's lock, and [Ledger.EndSpill] drops the entries from memory. In between, the spill is
 // pending: its entries are still part of the ledger's state, but cannot be taken.
 type Spill struct {
 	ID      uint64
-	Entries []Entry // sorted by due time; empty only for [Ledger.BeginRecall]
+	Entries []Entry // sorted by due time; empty for a recall or a regrouping
 	Merge   []Run   // runs whose remaining entries go into the new one as well
 
 	key      Key     // see [Run.Key]
 	recall   []int64 // the offsets to leave out of the run, ascending; see BeginRecall
-	recalled []Entry // their entries; only WriteRun uses this field until EndSpill
-	failed   int64   // how many of the run's entries have failed before; likewise
+	recalled []Entry // their entries; only WriteRuns uses this field until EndSpill
+	failed   []int64 // how many of each new run's entries have failed before; likewise
+
+	moreIDs []uint64 // of the further runs that a regrouping writes; see regroup.go
 }
 
 // waiting returns the number of entries in the ready and delayed queues and in the pending spill.
@@ -90,20 +92,22 @@ func (l *Ledger) mergeSmallestRuns() {
 	l.indexRuns()
 }
 
-// Bytes returns the size of the run that s will produce, at most.
-func (s *Spill) Bytes() int64 {
-	r := Run{Count: int64(len(s.Entries))}
+// Bytes returns the size of the runs that s will produce, at most.
+func (s *Spill) Bytes() int64 { return Run{Count: s.count()}.Size() }
+
+// count returns the number of entries that s reads.
+func (s *Spill) count() int64 {
+	n := int64(len(s.Entries))
 	for _, m := range s.Merge {
-		r.Count += m.Count - m.Cursor
+		n += m.Count - m.Cursor
 	}
-	return r.Size()
+	return n
 }
 
-// EndSpill replaces the pending spill's entries and merged runs with the run that WriteRun
-// returned. If WriteRun failed, pass the zero Run, and those entries and runs become available
-// again.
-func (l *Ledger) EndSpill(written Run) {
-	failed := written == Run{}
+// EndSpill replaces the pending spill's entries and merged runs with the runs that WriteRuns
+// returned. If WriteRuns failed, pass nil, and those entries and runs become available again.
+func (l *Ledger) EndSpill(written []Run) {
+	failed := len(written) == 0
 	spill := l.spill
 	l.spill = nil
 
@@ -127,7 +131,9 @@ func (l *Ledger) EndSpill(written Run) {
 		r.merging = false
 	}
 	if !failed {
-		l.runs = append(l.runs, &openRun{Run: written, failed: spill.failed, counted: true})
+		for i, r := range written {
+			l.runs = append(l.runs, &openRun{Run: r, failed: spill.failed[i], counted: true})
+		}
 		l.needCheckpoint()
 		for _, e := range spill.recalled {
 			if !l.isSettled(e.Offset) {
@@ -140,7 +146,7 @@ func (l *Ledger) EndSpill(written Run) {
 
 // Uses reports whether a run is part of the ledger or is being written.
 func (l *Ledger) Uses(id uint64) bool {
-	if l.spill != nil && l.spill.ID == id {
+	if l.spill != nil && (l.spill.ID == id || slices.Contains(l.spill.moreIDs, id)) {
 		return true
 	}
 	return slices.ContainsFunc(l.runs, func(r *openRun) bool { return r.ID == id })

@@ -18,10 +18,19 @@ import (
 func withRun(t *testing.T, hook disk.Hook, acked ...int64) (l *Ledger, run Run, dir vfs.Dir) {
 	dir, err := disk.FS(disk.New(disk.Ordered), hook).OpenRoot("p", true)
 	require.NoError(t, err)
-	run, err = WriteRun(dir, new(sync.Mutex), &Spill{ID: 1, Entries: []Entry{{}, {Offset: 2}}})
+	run, err = writeRun(dir, &Spill{ID: 1, Entries: []Entry{{}, {Offset: 2}}})
 	require.NoError(t, err)
 	s := State{Mark: 3, Runs: []Run{run}}
 	return New(Options{}, s, inflight.State{Committed: -1, Ahead: acked}), run, dir
+}
+
+// writeRun writes a spill of one run.
+func writeRun(dir vfs.Dir, s *Spill) (Run, error) {
+	runs, err := WriteRuns(dir, new(sync.Mutex), s)
+	if err != nil {
+		return Run{}, err
+	}
+	return runs[0], nil
 }
 
 func noFaults(disk.Op) error { return nil }
@@ -34,7 +43,7 @@ func TestRecall(t *testing.T) {
 		"just removed": {offset: 0, oldest: 1},
 	} {
 		l, run, dir := withRun(t, noFaults)
-		written, err := WriteRun(dir, new(sync.Mutex), l.BeginRecall(run.ID, c.offset))
+		written, err := WriteRuns(dir, new(sync.Mutex), l.BeginRecall(run.ID, c.offset))
 		require.NoError(t, err)
 		l.DropBelow(c.oldest)
 		l.EndSpill(written)
@@ -64,7 +73,7 @@ func TestRetentionDuringAFailedSpill(t *testing.T) {
 	l.DropBelow(s.Mark)
 	l.Checkpoint(0, 0)
 	require.False(t, l.IsDrained(s.Mark), "the spill has yet to end")
-	l.EndSpill(Run{})
+	l.EndSpill(nil)
 	require.True(t, l.IsDrained(s.Mark))
 }
 
@@ -115,9 +124,9 @@ func TestMergeOfALongRun(t *testing.T) {
 		all = append(all, Entry{Offset: 10 + i, DueMs: 20 + i})
 		halves[i%2] = append(halves[i%2], all[i])
 	}
-	run, err := WriteRun(dir, new(sync.Mutex), &Spill{ID: 2, Entries: halves[0]})
+	run, err := writeRun(dir, &Spill{ID: 2, Entries: halves[0]})
 	require.NoError(t, err)
-	run, err = WriteRun(dir, new(sync.Mutex), &Spill{ID: 3, Entries: halves[1], Merge: []Run{run}})
+	run, err = writeRun(dir, &Spill{ID: 3, Entries: halves[1], Merge: []Run{run}})
 	require.NoError(t, err)
 	want := Run{ID: 3, Count: count, Low: 10, High: 10 + count, NextMs: 20, LastMs: 19 + count}
 	require.Equal(t, want, run)

@@ -109,6 +109,9 @@ func (t *tracker) applyReceipt(log *segment.Log, a private.ReceiptAction) error 
 		return err
 	}
 
+	if t.noteSearch(a.Receipt.Offset) {
+		t.regroup(a.Receipt.Offset) // a consumer does not wait for the journal, so a tick saves it
+	}
 	for range maxFetches {
 		if err := t.fetchAndApply(log, a); err != ErrOutOfReach {
 			return err

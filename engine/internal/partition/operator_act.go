@@ -118,6 +118,9 @@ func (p *Partition) ActOn(request private.NamedAction) ([]private.NamedResult, e
 // forPending gives each pending message a result: a refusal, or that of do.
 func (a *namedAction) forPending(do step) {
 	err := a.applyPending(do)
+	if err == nil && len(a.wanted) > 0 {
+		a.tracker.prepareSearch(a.wanted[0])
+	}
 	for err == nil && len(a.pending) > 0 {
 		if err = a.fetchPending(do); err == nil && a.p.shared.env.Now() > a.deadline {
 			err = private.ErrNotReached

@@ -22,8 +22,8 @@ import (
 // meanwhile (MSG-01).
 //
 // There is no index by offset. Below the ledger's mark, each page picks the lowest offsets from the
-// entries in memory and in the runs. From the mark on, it reads the log as the intake would, but
-// creates no entries.
+// entries in memory and in the runs that span its offsets, which tracked_regroup.go keeps few. From
+// the mark on, it reads the log as the intake would, but creates no entries.
 
 // Limits on the work for one page.
 const (
@@ -72,7 +72,7 @@ type lister struct {
 	corrupt       int
 }
 
-// List returns a page of open messages. It changes nothing, and may read the disk.
+// List returns a page of open messages. It changes no message, and may wait for the disk.
 func (p *Partition) List(q private.ListQuery) (private.ListResult, error) {
 	log, err := p.use()
 	if err != nil {
@@ -84,15 +84,15 @@ func (p *Partition) List(q private.ListQuery) (private.ListResult, error) {
 			return private.ListResult{}, errUnapplied
 		}
 	}
+	if needsRuns(&q) {
+		p.tracker().prepareSearch(q.From)
+	}
 	began := p.shared.env.Now()
 	s := lister{p: p, log: log, q: q, keep: q.Limit, keys: map[ledger.Key]bool{}}
 	if q.Filter.IsSearch() {
 		s.keep = p.shared.env.Limit(maxSearched)
 	}
-	if err := p.onServed(s.readMemory); err != nil {
-		return private.ListResult{}, err
-	}
-	if err := s.readRuns(); err != nil {
+	if err := s.readCandidates(); err != nil {
 		return private.ListResult{}, err
 	}
 	s.trim()
@@ -101,6 +101,23 @@ func (p *Partition) List(q private.ListQuery) (private.ListResult, error) {
 		p.shared.env.Sleep(listRestFactor * min(p.shared.env.Now().Sub(began), maxListTime))
 	}
 	return page, err
+}
+
+// needsRuns reports whether the messages that a query asks for can be in runs.
+func needsRuns(q *private.ListQuery) bool {
+	return !q.Settled && q.Filter.Allows(private.StateReady, private.StateDelayed, private.StateRetrying)
+}
+
+// readCandidates finds the open messages below the mark.
+func (s *lister) readCandidates() error {
+	if t := s.p.tracker(); t != nil {
+		t.listing.Lock()
+		defer t.listing.Unlock()
+	}
+	if err := s.p.onServed(s.readMemory); err != nil {
+		return err
+	}
+	return s.readRuns()
 }
 
 // readMemory takes the snapshot. It requires p.queue.mu.
@@ -142,7 +159,7 @@ func (s *lister) readMemory(table *inflight.Table, now env.Instant) inflight.Eff
 	// The entries came in map order, which has decided when offer trimmed. Without a last trim, the
 	// horizon, and so the runs that are read, would differ between two runs of one seed.
 	s.trim()
-	if q.Filter.Allows(private.StateReady, private.StateDelayed, private.StateRetrying) {
+	if needsRuns(q) {
 		s.runs = l.RunsOver(q.From, q.End)
 	}
 	return 0

@@ -96,7 +96,10 @@ func (t *tracker) recall(runs []ledger.Run, offsets []int64, deadline env.Instan
 		if err := t.finishSpill(s); err != nil || p.shared.env.Now() > deadline {
 			return nil, p.explainDamage(err)
 		}
-		missing = slices.DeleteFunc(missing, func(offset int64) bool { return slices.Contains(found, offset) })
+		missing = slices.DeleteFunc(missing, func(offset int64) bool {
+			_, recalled := slices.BinarySearch(found, offset)
+			return recalled
+		})
 	}
 	return missing, nil
 }

@@ -372,10 +372,10 @@ func (t *tracker) spill() {
 // finishSpill writes the run of a spill that has begun, and ends the spill. It requires t.spilling.
 func (t *tracker) finishSpill(s *ledger.Spill) error {
 	p := t.p
-	run, err := t.writeRun(s)
+	runs, err := t.writeRuns(s)
 	p.shared.env.Point("engine: run written, not in the ledger")
 	p.queue.mu.Lock() // not onLedger: a tracker that was detached meanwhile may still be flushed
-	t.ledger.EndSpill(run)
+	t.ledger.EndSpill(runs)
 	p.queue.mu.Unlock()
 	p.wake()
 	t.refillJob.Request()
@@ -394,18 +394,18 @@ func overflowBackoff(entries int) time.Duration {
 	return time.Duration(max(entries-4*ledger.MaxCapacity, 0)) * 10 * time.Microsecond
 }
 
-// writeRun writes a spill's entries to a new run file. Like messages that were already accepted, a
+// writeRuns writes a spill's entries to new run files. Like messages that were already accepted, a
 // run may use the disk space below the free-space floor.
-func (t *tracker) writeRun(s *ledger.Spill) (ledger.Run, error) {
+func (t *tracker) writeRuns(s *ledger.Spill) ([]ledger.Run, error) {
 	p, space := t.p, t.p.shared.space
 	if err := space.Acquire(s.Bytes(), true); err != nil {
-		return ledger.Run{}, err
+		return nil, err
 	}
 	defer space.Release(s.Bytes())
 	dir, err := t.openDir()
 	if err != nil {
-		return ledger.Run{}, err
+		return nil, err
 	}
 	defer dir.Close()
-	return ledger.WriteRun(dir, p.queue.naming, s)
+	return ledger.WriteRuns(dir, p.queue.naming, s)
 }

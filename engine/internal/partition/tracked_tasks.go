@@ -27,6 +27,7 @@ type trackers struct {
 	dedupLimit   atomic.Int64 // for each deduplication table; set by the timer
 	dedupResized atomic.Bool  // dedupLimit may be out of date
 	letterBytes  atomic.Int64 // of the dead letters in direct produces
+	regrouping   atomic.Bool  // a ledger is regrouping its runs
 
 	opens, refills, spills, forwards, appends, syncs, checkpoints, commits *task.Pool
 

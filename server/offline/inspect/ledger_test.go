@@ -28,10 +28,11 @@ func leasedFixture(t testing.TB, mark int64, leases map[int64]ledger.Lease) *mem
 	dir := t.TempDir()
 	writeFixture(t, dir)
 	d := openDir(t, filepath.Join(dir, "topics/orders/p00000"))
-	run, err := ledger.WriteRun(d, new(sync.Mutex), &ledger.Spill{ID: 7, Entries: []ledger.Entry{
+	runs, err := ledger.WriteRuns(d, new(sync.Mutex), &ledger.Spill{ID: 7, Entries: []ledger.Entry{
 		{Offset: 9, DueMs: 500}, {Offset: 12, DueMs: 61_000}, {Offset: 13, DueMs: 62_000, Failures: 2},
 	}})
 	require.NoError(t, err)
+	run := runs[0]
 	run.Cursor, run.NextMs = 1, 61_000
 	j := ledger.Journal{Identity: owner{known: true, incarnation: fixtureID}.identity()}
 	s := ledger.State{Mark: mark, ClockMs: 1000, WallMs: baseMs, Runs: []ledger.Run{run}, Entries: []ledger.Entry{
