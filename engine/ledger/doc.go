@@ -109,6 +109,7 @@
 //	regroup.go             keeping searches by offset short
 //	named.go               what an operator can do to a message
 //	mirror.go              the journal of a replicated partition
+//	quiet.go               how long a ledger can be left alone
 //	share.go               dividing a node's memory among its ledgers
 //	dedup.go               detecting repeated message IDs
 package ledger

@@ -26,14 +26,6 @@ func (l *Ledger) Demand() Demand {
 	return d
 }
 
-// IsDrained reports whether all messages below hw are settled, and no recent traffic gives the
-// ledger a demand. The passing of time then changes nothing in it.
-func (l *Ledger) IsDrained(hw int64) bool {
-	isEmpty := l.InMemory() == 0 && len(l.runs) == 0 && l.spill == nil
-	hasLines := !l.lines.isEmpty() // kept until their token buckets are full
-	return isEmpty && !hasLines && l.mark >= hw && l.traffic == 0
-}
-
 // Share is a ledger's part of the memory budget, in entries.
 type Share struct {
 	Capacity int // see [Options.Capacity]
@@ -44,6 +36,12 @@ type Share struct {
 	// Due is the number of due entries at which a fair ledger spills a line or stops its intake.
 	// Each key counts as lineCost further entries. If Due is 0, only [MaxDue] applies.
 	Due int
+}
+
+// Squeezes reports whether a ledger that has settled down with the share old and the demand d may
+// have to spill if it gets s instead.
+func (s Share) Squeezes(d Demand, old Share) bool {
+	return s.Capacity < min(d.Waiting, old.Capacity) || s.Due < min(d.Due, old.Due)
 }
 
 const (

@@ -3,8 +3,11 @@ package ledger
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/env"
 
 	"narad/inflight"
 )
@@ -94,13 +97,15 @@ func TestNextRefill(t *testing.T) {
 	}
 }
 
-func TestIsDrained(t *testing.T) {
+func TestQuietUntil(t *testing.T) {
 	l, _, _ := withRun(t, noFaults)
-	require.False(t, l.IsDrained(3), "a run")
+	require.Zero(t, l.QuietUntil(3), "a run that is due")
+	l = New(Options{}, State{Mark: 1, Runs: []Run{{Count: 1, High: 1, NextMs: 7, LastMs: 7}}}, noAcks)
+	require.EqualValues(t, 7*time.Millisecond, l.QuietUntil(1), "a run that is not")
 
 	l = New(Options{}, State{}, noAcks)
-	require.True(t, l.IsDrained(0))
-	require.False(t, l.IsDrained(1), "a record")
+	require.Equal(t, env.Forever, l.QuietUntil(0))
+	require.Zero(t, l.QuietUntil(1), "a record")
 	deliver := func() {
 		l.Intake(Refill{From: l.Mark()}, []Arrival{{}})
 		offset, _ := l.Take()
@@ -108,9 +113,14 @@ func TestIsDrained(t *testing.T) {
 	}
 	deliver()
 	require.Empty(t, l.Batch(0, 0).Settled, "no batch had the entry")
-	require.False(t, l.IsDrained(1), "recent traffic")
+	require.Zero(t, l.QuietUntil(1), "recent traffic")
 	deliver()
+	l.Intake(Refill{From: l.Mark()}, []Arrival{{DelayMs: 1000}})
 	for l.Demand().Traffic > 0 {
 	}
-	require.True(t, l.IsDrained(2))
+	due := l.QuietUntil(3)
+	l.CatchUp(due.Add(time.Hour))
+	require.Zero(t, l.Available(), "a reader must leave the message to a caller that wakes consumers")
+	require.True(t, l.Advance(due))
+	require.Equal(t, env.Forever, l.QuietUntil(3), "it waits for a consumer")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/sim/disk"
@@ -72,9 +73,9 @@ func TestRetentionDuringAFailedSpill(t *testing.T) {
 	require.NotNil(t, l.BeginSpill())
 	l.DropBelow(s.Mark)
 	l.Checkpoint(0, 0)
-	require.False(t, l.IsDrained(s.Mark), "the spill has yet to end")
+	require.NotEqual(t, env.Forever, l.QuietUntil(s.Mark), "the spill has yet to end")
 	l.EndSpill(nil)
-	require.True(t, l.IsDrained(s.Mark))
+	require.Equal(t, env.Forever, l.QuietUntil(s.Mark))
 }
 
 // Retention may overtake a refill, from a run or from the log, while the caller is reading.

@@ -113,6 +113,7 @@ func (p *Partition) ApplySettings() {
 	p.queue.table.SetLimits(limits)
 	if p.queue.tracker != nil {
 		p.queue.tracker.ledger.SetPolicy(p.policy())
+		p.queue.rouse()
 	}
 	p.emitLimits(limits)
 }

@@ -48,7 +48,7 @@ type queueState struct {
 
 	dropped *segment.Log // a failed log that may still be closing; see awaitDropped
 
-	resting atomic.Pointer[tracker] // the tracker, while it rests (see trackers); set under mu
+	resting atomic.Pointer[tracker] // the tracker, while it rests (tracked_rest.go); set under mu
 
 	owner *Partition // the current incarnation's partition, or nil; guarded by queueStates.mu
 }

@@ -52,8 +52,9 @@ func (s *cachedState) noteTable(q *queueState) {
 	s.ahead = int32(q.table.AckedAhead())
 	s.tracked = q.tracker != nil
 	if s.tracked {
-		s.open = q.tracker.ledger.Stats(s.hw)
 		s.openAt = q.holder.shared.env.Now()
+		q.tracker.ledger.CatchUp(s.openAt) // it may be resting
+		s.open = q.tracker.ledger.Stats(s.hw)
 	}
 }
 

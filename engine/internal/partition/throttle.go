@@ -223,6 +223,7 @@ func (p *Partition) addBacklog(b *permit.Backlog) {
 	}
 	b.Due += due
 	if t := p.queue.tracker; t != nil {
+		t.ledger.CatchUp(p.shared.env.Now()) // it may be resting
 		b.Weight += t.ledger.Weight()
 		b.Waited = max(b.Waited, t.ledger.Overdue())
 	} else {

@@ -18,8 +18,7 @@ import (
 // kind of I/O has its own pool of workers, and a partition has at most one job in each pool. So
 // neither a slow partition nor a slow kind of work holds up the others.
 //
-// A ledger without open messages is put to rest: the loops skip it until its partition is used
-// again. While all ledgers rest, the loops sleep.
+// The loops skip the ledgers that only wait; see tracked_rest.go.
 type trackers struct {
 	shared       *Shared
 	timer        ledgerTimer
@@ -31,12 +30,13 @@ type trackers struct {
 
 	opens, refills, spills, forwards, appends, syncs, checkpoints, commits *task.Pool
 
-	mu      sync.Mutex // guards the fields below; ordered after queueState.mu
-	open    []*tracker // copied on write, because callers keep the slice
-	awake   []*tracker // those that the loops visit; only appended to or replaced
-	ready   bool       // the engine has recovered and is not closing
-	started bool
-	asleep  bool // the timer has found no ledger awake, and waits for one
+	mu       sync.Mutex // guards the fields below; ordered after queueState.mu
+	open     []*tracker // copied on write, because callers keep the slice
+	awake    []*tracker // those that the loops visit; only appended to or replaced
+	sleepers sleepers
+	ready    bool // the engine has recovered and is not closing
+	started  bool
+	asleep   bool // the timer has found no ledger awake, and waits for one or for an alarm
 }
 
 func (s *trackers) init(sh *Shared) {
@@ -88,7 +88,7 @@ func (s *trackers) start() {
 func (s *trackers) stop() {
 	s.update(func() { s.ready = false })
 	s.timer.loop.Stop()
-	s.timer.stalls.Stop()
+	s.timer.stalls.Suspend(env.Forever)
 	for _, p := range s.pools() { // the journals' pools last, since the others may take a while
 		p.Stop()
 	}
@@ -131,53 +131,20 @@ func (s *trackers) enlist(t *tracker) {
 	}
 }
 
-// rouse makes the loops visit q's ledger again, if it is resting. Any code that may give a ledger
-// work must call it. It does not block, and may be called with or without q.mu.
-func (q *queueState) rouse() {
-	t := q.resting.Load()
-	if t == nil {
-		return
-	}
-	s := &t.p.shared.trackers
+// nextRound rouses the ledgers whose alarms have rung, drops the resting ones from the rounds, and
+// returns the others. next is when the timer is needed again: if the last round was already empty,
+// not before the next alarm.
+func (s *trackers) nextRound(now env.Instant) (awake []*tracker, next env.Instant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if q.resting.CompareAndSwap(t, nil) {
-		s.enlist(t)
+	s.asleep = false
+	for s.sleepers.nextAlarm() <= now {
+		s.rouse(s.sleepers[0])
 	}
-}
-
-// restIfDone lets the ledger rest if neither loop can find work in it. It requires p.queue.mu.
-func (t *tracker) restIfDone() {
-	p, q := t.p, t.p.queue
-	failing := t.journalRetry.failing.Load() || t.spillRetry.failing.Load() ||
-		t.forwardRetry.failing.Load()
-	hw := p.highWatermark()
-	unfinished := failing || t.unsynced || t.needsWrite() || t.cleanupAt != env.Forever
-	if q.tracker != t || unfinished || !t.ledger.IsDrained(hw) {
-		return
-	}
-	// A resting ledger is left out when memory is divided, so give it the share of a new ledger to
-	// resume with.
-	t.ledger.SetShare(p.shared.trackers.firstShare())
-	q.resting.Store(t)
-	// Commits do not take q.mu. One may have advanced the log and called rouse just before resting
-	// was set, and the ledger would then rest with work to do.
-	if p.highWatermark() != hw {
-		q.rouse()
-	}
-}
-
-func (t *tracker) isResting() bool { return t.p.queue.resting.Load() == t }
-
-// nextRound drops the resting ledgers from the rounds, and returns the others. If the last round
-// was already empty, it reports that the timer may sleep.
-func (s *trackers) nextRound() (awake []*tracker, sleep bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	if len(s.awake) == 0 {
-		s.asleep = true
-		s.timer.stalls.Stop() // there is no lease that could expire
-		return nil, true
+		s.asleep, next = true, s.sleepers.nextAlarm()
+		s.timer.stalls.Suspend(next) // no lease can expire before
+		return nil, next
 	}
 	if slices.ContainsFunc(s.awake, (*tracker).isResting) {
 		s.awake = slices.DeleteFunc(slices.Clone(s.awake), func(t *tracker) bool {
@@ -185,7 +152,7 @@ func (s *trackers) nextRound() (awake []*tracker, sleep bool) {
 			return !t.enlisted
 		})
 	}
-	return s.awake, false
+	return s.awake, now.Add(timerInterval)
 }
 
 // inRounds returns the trackers that are awake. The caller must not modify the slice.
@@ -200,6 +167,7 @@ func (s *trackers) remove(t *tracker) {
 		isT := func(other *tracker) bool { return other == t }
 		s.open = slices.DeleteFunc(slices.Clone(s.open), isT)
 		s.awake = slices.DeleteFunc(slices.Clone(s.awake), isT)
+		s.sleepers.remove(t)
 	})
 	s.dedupResized.Store(true)
 }

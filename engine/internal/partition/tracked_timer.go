@@ -26,44 +26,54 @@ func (m *ledgerTimer) round() env.Instant {
 	if s.dedupResized.Swap(false) {
 		s.shareDedup()
 	}
-	awake, sleep := s.nextRound()
-	if sleep {
-		return env.Forever
+	awake, next := s.nextRound(s.shared.env.Now())
+	if len(awake) > 0 {
+		shares := m.shareEntries(awake)
+		for i, t := range awake {
+			t.tick(shares[i])
+		}
 	}
-	shares := m.shareEntries(awake)
-	for i, t := range awake {
-		t.tick(shares[i])
-	}
-	return s.shared.env.Now().Add(timerInterval)
+	return next
 }
 
-// shareEntries divides [Options.LedgerEntries] among the ledgers by their demand.
-func (m *ledgerTimer) shareEntries(all []*tracker) []ledger.Share {
-	demands := make([]ledger.Demand, len(all))
-	for i, t := range all {
+// shareEntries divides [Options.LedgerEntries] among the ledgers by their demand, and returns the
+// shares of those that are awake. The others still have the demand that they went to rest with.
+func (m *ledgerTimer) shareEntries(awake []*tracker) []ledger.Share {
+	resting, demands := m.trackers.restingDemands()
+	for _, t := range awake {
 		t.p.queue.mu.Lock()
-		demands[i] = t.ledger.Demand()
+		d := t.ledger.Demand()
 		t.p.queue.mu.Unlock()
-		demands[i].SpillFails = t.spillRetry.failing.Load()
+		d.SpillFails = t.spillRetry.failing.Load()
+		demands = append(demands, d)
 	}
-	return ledger.Divide(demands, m.trackers.shared.opts.LedgerEntries)
+	shares := ledger.Divide(demands, m.trackers.shared.opts.LedgerEntries)
+	m.trackers.rouseSqueezed(resting, shares)
+	return shares[len(resting):]
+}
+
+// expiredBelow returns the log's oldest offset if retention has removed open messages, and
+// otherwise 0. It requires p.queue.mu.
+func (t *tracker) expiredBelow() int64 {
+	if log := t.p.log; log != nil {
+		if oldest := log.Oldest(); oldest > t.ledger.Frontier()+1 {
+			return oldest
+		}
+	}
+	return 0
 }
 
 // tick gives a ledger its share of the memory and requests the work that is due. onLedger expires
 // its leases along the way.
 func (t *tracker) tick(share ledger.Share) {
 	p := t.p
-	var jumpTo int64 // the log's oldest offset, if retention has removed open messages
+	var jumpTo int64
 	var wake, refill, spill, forward, cleanup bool
 	t.onLedger(func(l *ledger.Ledger) {
 		l.SetShare(share)
 		cleanup = t.cleanupDue()
 		hw := p.highWatermark()
-		if p.log != nil {
-			if oldest := p.log.Oldest(); oldest > l.Frontier()+1 {
-				jumpTo = oldest
-			}
-		}
+		jumpTo = t.expiredBelow()
 		if !p.halted() {
 			_, wake = l.NextRefill(hw, false)
 			_, refill = l.NextRefill(hw, true)
@@ -95,5 +105,5 @@ func (t *tracker) tick(share ledger.Share) {
 
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	t.restIfDone()
+	t.restIfQuiet(share)
 }

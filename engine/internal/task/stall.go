@@ -18,7 +18,7 @@ const (
 // machine or heavy swapping. Consumers cannot ack during that time, so they are not to blame for
 // the leases that expire (RTY-08).
 type StallDetector struct {
-	due         atomic.Int64 // the instant from which a missing beat means a stall; 0 if stopped
+	due         atomic.Int64 // the instant from which a missing beat means a stall; 0 if there is none
 	recentUntil atomic.Int64 // the end of the last stall's aftermath; 0 if there was none
 }
 
@@ -31,7 +31,15 @@ func (d *StallDetector) Beat(now env.Instant) {
 	d.due.Store(int64(now.Add(MinStall)))
 }
 
-func (d *StallDetector) Stop() { d.due.Store(0) }
+// Suspend announces that the next beat may come as late as until, which may be env.Forever. A stall
+// that ends before then goes unnoticed.
+func (d *StallDetector) Suspend(until env.Instant) {
+	if until == env.Forever {
+		d.due.Store(0)
+	} else {
+		d.due.Store(int64(until.Add(MinStall)))
+	}
+}
 
 func (d *StallDetector) isOverdue(now env.Instant) bool {
 	due := d.due.Load()
