@@ -27,7 +27,11 @@ import (
 //
 // A background task measures. It asks each node for the sizes of the partitions that it serves, and
 // for the bytes that it has accepted and not yet passed to their partitions. Nothing is stored, and
-// a topic that is neither full nor getting produces is not measured.
+// a topic that is neither full nor getting produces is not measured. The size of a partition leaves
+// out the acked messages that are about to be removed; see reclaim_limit.go in package partition.
+//
+// Consumers may have made room since the last measurement. So before a node refuses a produce, it
+// looks again at its own part, which takes no I/O.
 
 const (
 	// measureInterval is the time between two measurements of a topic that is in use or full.
@@ -37,6 +41,10 @@ const (
 	measuresPerLimit = 32
 	// peerWait is how long a slow or silent peer can hold up the next measurement.
 	peerWait = 50 * time.Millisecond
+	// confirmInterval is the least time between two looks that confirm a refusal.
+	confirmInterval = 2 * time.Millisecond
+	// refusingInterval is the time between two measurements while produces are being refused.
+	refusingInterval = 100 * time.Millisecond
 	// marksPerLimit sets how precisely a topic's share of the WAL's backlog is known.
 	marksPerLimit = 256
 	// storedOverhead is roughly what a partition's log adds to each message, in bytes.
@@ -49,6 +57,7 @@ type sizeGauge struct {
 	admitted atomic.Int64 // of those that have ended since the last measurement began
 	measured atomic.Int64 // the result of that measurement
 	watched  atomic.Bool  // the topic is in sizeMeter.watched
+	doubted  atomic.Bool  // a produce has found it full since the last measurement began
 
 	mu sync.Mutex // guards the fields below
 	// The latest reports, whose sum is measured.
@@ -57,6 +66,7 @@ type sizeGauge struct {
 	backlog    []backlogMark    // oldest first
 	// What this run has put in the WAL, for the mean size of a record.
 	loggedBytes, loggedRecords int64
+	confirmed                  *env.Instant // when hasMadeRoom last found none
 }
 
 const thisNode = ""
@@ -86,7 +96,7 @@ func (t *topic) admitBySize(messages []Message) (admission, error) {
 		return admission{}, nil
 	}
 	t.engine.sizes.watch(t)
-	if size := g.estimate(); size >= settings.MaxSizeBytes {
+	if size := g.estimate(); size >= settings.MaxSizeBytes && !t.hasMadeRoom(settings) {
 		return admission{}, topicFullError(settings, size)
 	}
 	a := admission{topic: t}
@@ -95,6 +105,37 @@ func (t *topic) admitBySize(messages []Message) (admission, error) {
 	}
 	g.storing.Add(a.bytes)
 	return a, nil
+}
+
+// hasMadeRoom reports whether a topic that was full at the last measurement is below its limit by
+// now, as far as this node's own partitions show. It has the peers asked soon.
+func (t *topic) hasMadeRoom(settings *metastore.Topic) bool {
+	e, g := t.engine, &t.size
+	if !settings.DeleteAcked {
+		return false
+	}
+	if !g.doubted.Swap(true) {
+		e.sizes.loop.Wake()
+	}
+	now := e.env.Now()
+	g.mu.Lock()
+	isConfirmed := g.confirmed != nil && now.Sub(*g.confirmed) < confirmInterval
+	g.mu.Unlock()
+	if isConfirmed {
+		return false
+	}
+
+	// The report is not stored, because it could overwrite a newer one of the meter's.
+	size := g.storing.Load() + g.admitted.Load()
+	undone, unread := e.dispatcher.UndoneRecords()
+	own := t.localSize(t.undispatchedBytes(undone[t.info.ID], unread))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if size+g.sumWith(own) < settings.MaxSizeBytes {
+		return true
+	}
+	g.confirmed = &now
+	return false
 }
 
 // storedBytes estimates what m adds to a partition's log.
@@ -200,9 +241,21 @@ func (e *core) Sizes(questions []routing.SizeQuestion) ([]routing.TopicSize, err
 		if q.Full { // so that this node refuses even its first produce
 			e.sizes.watch(t)
 		}
+		t.loadSizes()
 		sizes[i] = t.localSize(t.undispatchedBytes(undone[t.info.ID], unread))
 	}
 	return sizes, nil
+}
+
+// loadSizes reads what localSize needs to know of the closed partitions.
+func (t *topic) loadSizes() {
+	for _, p := range t.Partitions() {
+		v := p.View()
+		isKnown := v.LogKnown && (v.ConsumerKnown || !t.settings.Load().DeleteAcked)
+		if !v.Elsewhere && !isKnown && v.Refused == "" {
+			_ = p.NoteOutcome(p.LoadStats()) // after a failure its size stays unknown
+		}
+	}
 }
 
 // localSize adds the spill logs and the partitions to what the WAL had before. That is the order in
@@ -215,13 +268,8 @@ func (t *topic) localSize(undispatched int64) routing.TopicSize {
 		}
 	}
 	for _, p := range t.Partitions() {
-		v := p.View()
-		if !v.Elsewhere && !v.LogKnown && v.Refused == "" {
-			_ = p.NoteOutcome(p.LoadStats()) // after a failure its size stays unknown
-			v = p.View()
-		}
-		if !v.Elsewhere && v.LogKnown {
-			size.Partitions[p.Index()] = v.Bytes
+		if v := p.View(); !v.Elsewhere && v.LogKnown {
+			size.Partitions[p.Index()] = v.Bytes - v.ExemptBytes
 		}
 	}
 	return size
@@ -241,7 +289,8 @@ type sizeMeter struct {
 
 type watchedTopic struct {
 	*topic
-	due env.Instant // of its next measurement
+	due        env.Instant // of its next measurement
+	measuredAt env.Instant
 	// isChanging is set if produces were under way at the last measurement. That may have missed a
 	// message on its way from one node to another, or counted it twice.
 	isChanging bool
@@ -296,6 +345,9 @@ func (m *sizeMeter) takeDue() (due []*topic, next env.Instant) {
 		g, limit := &w.size, w.settings.Load().MaxSizeBytes
 		isOver := limit == 0 || w.replaced.Load()
 		isChanging := w.due == 0 || g.admitted.Load() > 0
+		if g.doubted.Load() {
+			w.due = min(w.due, w.measuredAt.Add(refusingInterval))
+		}
 		switch {
 		case !isOver && now < w.due && g.admitted.Load() <= limit/measuresPerLimit:
 			next = min(next, w.due)
@@ -306,7 +358,8 @@ func (m *sizeMeter) takeDue() (due []*topic, next env.Instant) {
 		default:
 			// Whole intervals let the topics share their requests to the peers.
 			w.due = now - now%env.Instant(measureInterval) + env.Instant(measureInterval)
-			w.isChanging = isChanging
+			w.isChanging, w.measuredAt = isChanging, now
+			g.doubted.Store(false)
 			due = append(due, w.topic)
 		}
 		kept = append(kept, w)
@@ -379,15 +432,23 @@ func (t *topic) noteSize(node string, report routing.TopicSize) {
 	}
 	maps.Copy(g.partitions, report.Partitions)
 	g.inTransit[node] = report.InTransit
+	g.measured.Store(g.sumWith(routing.TopicSize{InTransit: g.inTransit[thisNode]}))
+}
 
-	var size int64
+// sumWith returns the sum of the latest reports, with own in place of what they say about this
+// node's backlog and about the partitions that it names. It requires g.mu.
+func (g *sizeGauge) sumWith(own routing.TopicSize) int64 {
+	size := own.InTransit - g.inTransit[thisNode]
+	for index, bytes := range own.Partitions { // order-free: a sum
+		size += bytes - g.partitions[index]
+	}
 	for _, bytes := range g.partitions { // order-free: a sum
 		size += bytes
 	}
 	for _, bytes := range g.inTransit { // order-free: a sum
 		size += bytes
 	}
-	g.measured.Store(size)
+	return size
 }
 
 // forgetPeersExcept drops the reports of members that have been removed.

@@ -174,3 +174,53 @@ func TestIdleTopicIsNotMeasured(t *testing.T) {
 		require.Empty(t, l.engine.sizes.watched)
 	})
 }
+
+// LIM-10: acked messages that wait for the reclaimer do not count, and do not pile up either.
+func TestTopicThatKeepsUpRefusesNothing(t *testing.T) {
+	for _, spec := range []TopicSpec{{Partitions: 1}, {Partitions: 16, Tracked: true}} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			spec.Name, spec.MaxSizeBytes, spec.DeleteAcked = "t", testMaxSize, true
+			l.topic(spec)
+			require.NoError(t, l.tryProduce("t"))
+			for range 8 * testMaxSize >> 10 { // one message is always open
+				require.NoError(t, l.tryProduce("t"))
+				require.NoError(t, l.ack(l.mustConsume("t")))
+			}
+			l.ackAll("t", 1)
+			l.sleep(15 * time.Second)
+			for _, p := range mustTopic(l.engine, "t").Partitions() {
+				require.Zero(t, p.View().Bytes)
+			}
+		})
+	}
+}
+
+// LIM-10
+func TestFullTopicAcceptsRightAfterItsLastAck(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", MaxSizeBytes: testMaxSize, DeleteAcked: true})
+		accepted := l.fillTopic("t")
+		l.sleep(measureInterval)
+		for range accepted {
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		require.NoError(t, l.tryProduce("t"))
+	})
+}
+
+// LIM-09: nothing else would bound what a delayed child keeps on disk.
+func TestSizeLimitCountsWhatAChildPins(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, MaxSizeBytes: testMaxSize, DeleteAcked: true})
+		l.topic(TopicSpec{Name: "child", Partitions: 1})
+		l.attach("t", "child", time.Hour)
+		for accepted := 0; l.tryProduce("t") == nil; accepted++ {
+			require.Less(t, accepted, 3*testMaxSize>>10)
+			require.NoError(t, l.ack(l.mustConsume("t")))
+			l.sleep(100 * time.Millisecond)
+		}
+	})
+}

@@ -34,6 +34,7 @@ type Partition struct {
 	Age                time.Duration // of the oldest message that awaits a consumer's ack
 	LeaseAge           time.Duration // of the oldest lease
 	Bytes, PinnedBytes int64
+	ExemptBytes        int64 // see [private.PartitionView.ExemptBytes]
 
 	Missed        int64 // removed by retention before they were consumed
 	Unread        bool  // no message has ever been settled
@@ -66,6 +67,7 @@ func partitionOf(s *cluster.PartitionStats) Partition {
 		LeaseAge:      millis(s.OldestLeaseMs),
 		Bytes:         s.Bytes,
 		PinnedBytes:   s.PinnedBytes,
+		ExemptBytes:   s.ExemptBytes,
 		Missed:        s.Missed(),
 		Unread:        s.Committed < 0,
 		Expiring:      s.PausedExpiring,

@@ -138,6 +138,7 @@ func (j *judge) addPartition(p *Partition) {
 	s.Dying += p.Dying
 	s.Bytes += p.Bytes
 	s.PinnedBytes += p.PinnedBytes
+	s.ExemptBytes += p.ExemptBytes
 	s.Missed += p.Missed
 	s.Age = max(s.Age, p.Age)
 	s.LeaseAge = max(s.LeaseAge, p.LeaseAge)
@@ -199,7 +200,7 @@ func (j *judge) copies(v *Verdict) {
 func (j *judge) size(v *Verdict) {
 	// The estimate is what refuses produces, and it includes the unavailable partitions. Below the
 	// limit it is renewed only by produces, so the partitions' own sizes are better, if known.
-	limit, bytes := j.Settings.MaxSizeBytes, j.sum.Bytes
+	limit, bytes := j.Settings.MaxSizeBytes, j.sum.Bytes-j.sum.ExemptBytes
 	if estimate := j.signs.EstimatedBytes; estimate >= limit || j.unavailable > 0 {
 		bytes = max(bytes, estimate)
 	}

@@ -83,6 +83,9 @@ type PartitionView struct {
 	// deletes them. Unless it is 0, Pin says why.
 	PinnedBytes int64   `json:",omitzero"`
 	Pin         DiskPin `json:",omitzero"`
+	// ExemptBytes is the part of Bytes that the topic's size limit does not count, because it is
+	// acked and about to be removed.
+	ExemptBytes int64 `json:",omitzero"`
 
 	// Spilled describes the spill log that holds messages while the partition is unavailable, or is
 	// nil.

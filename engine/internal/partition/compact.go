@@ -210,7 +210,7 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 	var sealWaits bool
 	var sealErr error
 	if t.DeleteAcked { // otherwise retention seals a segment when it begins to expire
-		sealWaits, sealErr = c.sealIfDue(sh, s.log, min(s.reach(), copied)) // may fail on a full disk
+		sealWaits, sealErr = c.sealIfDue(p, s.log, min(s.reach(), copied)) // may fail on a full disk
 	}
 	segments := s.log.Usage()
 	if len(segments) == 0 {
@@ -271,7 +271,8 @@ func (c *compactState) advance(sh *Shared, current logPosition) (then logPositio
 
 // sealIfDue seals the active segment so that it can be compacted, if it has offsets below reach and
 // is large enough. waits reports that the segment qualifies, but its time has not come yet.
-func (c *compactState) sealIfDue(sh *Shared, log *segment.Log, reach int64) (waits bool, err error) {
+func (c *compactState) sealIfDue(p *Partition, log *segment.Log, reach int64) (waits bool, err error) {
+	sh := p.shared
 	segments, now := log.Usage(), sh.env.Now()
 	if len(segments) == 0 {
 		return false, nil
@@ -284,7 +285,7 @@ func (c *compactState) sealIfDue(sh *Shared, log *segment.Log, reach int64) (wai
 		return false, nil
 	}
 	quiet, old := now.Sub(c.quietSince) >= sealAfter, now.Sub(c.sealedAt) >= sealEvery
-	if !quiet && !old && active.Bytes < sealBytes {
+	if !quiet && !old && active.Bytes < p.sealSize() {
 		return true, nil
 	}
 	return false, log.Seal()

@@ -31,8 +31,8 @@ import (
 const (
 	// Only a sealed segment can be removed, so the reclaimer seals the active one early in two
 	// cases: if it is settled, and has been quiet for sealAfter or in use for sealEvery; or if
-	// consumers have reached it and it has sealBytes. It does that only if the log has no other
-	// segment. See compactBytes for the sealing of other logs.
+	// consumers have reached it and it has sealBytes (see sealSize). It does that only if the log
+	// has no other segment. See compactBytes for the sealing of other logs.
 	sealAfter = 5 * time.Second
 	sealEvery = time.Minute
 	sealBytes = 4 << 20
@@ -69,8 +69,8 @@ func (r *reclaimState) forgetLog() {
 }
 
 // reclaimInfo is allocated on first use, so that partitions which do not need it stay small.
-// queueState.mu guards cursors, the pins, tombstones and compaction.seen. The reclaimer owns the
-// rest.
+// queueState.mu guards cursors, the pins, tombstones, exemptBelow and compaction.seen. The
+// reclaimer owns the rest.
 type reclaimInfo struct {
 	cursors []savedCursor   // the fan-out cursors that this process has last made durable
 	pin     private.DiskPin // what stopped the reclaimer in its last round, besides consumers
@@ -79,6 +79,8 @@ type reclaimInfo struct {
 	compactPin private.DiskPin // like pin, for the last pass of compaction
 	compaction compactState
 	tombstones segment.Tombstones // as of the last view of the open log
+
+	exemptBelow int64 // the frontier plus one in the last view in which no pin kept payloads
 }
 
 // reclaimInfo requires p.queue.mu.
@@ -199,7 +201,7 @@ func (rc *Reclaimer) prepareReclaim(p *Partition) (settled int64, pin private.Di
 	}
 	consumed := v.LogKnown && v.ConsumerKnown && v.Committed >= v.Oldest
 	oldestSettled := v.Committed+1 >= v.OldestEnd
-	large := v.Open && v.Segments == 1 && v.Bytes >= sealBytes
+	large := v.Open && v.Segments == 1 && v.Bytes >= p.sealSize()
 	if !consumed || (!oldestSettled && !large) {
 		return 0, pin, nil // the partition may stay closed, or go idle
 	}

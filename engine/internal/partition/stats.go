@@ -132,6 +132,7 @@ func (p *Partition) View() private.PartitionView {
 		v.WaitingFor = p.limitReached()
 	}
 	p.fillPin(&v)
+	p.fillExempt(&v)
 	if p.showsProgress(&v) {
 		p.topic.NoteProgress()
 	}

@@ -16,7 +16,7 @@ const (
 	// look at a message therefore writes nothing.
 	regroupAfter = 3
 	// maxRegroupTime is the time after which a call leaves further regrouping to the next.
-	maxRegroupTime = 250 * time.Millisecond
+	maxRegroupTime = 500 * time.Millisecond
 )
 
 // prepareSearch regroups the runs over an offset that an operator is about to search for, if that
