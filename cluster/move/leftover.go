@@ -143,7 +143,7 @@ func (l *leftovers) round() env.Instant {
 	return next
 }
 
-// follow makes a topic due for a scan if it is new or has a new epoch, and forgets one that is gone.
+// follow makes a topic due for a scan if it is new or has a new epoch. It forgets a deleted one.
 func (l *leftovers) follow(state *metastore.State, name string) {
 	topic, exists := state.Topic(name)
 	generation := state.Placement(name).Generation()

@@ -1,7 +1,6 @@
 package metastore
 
 import (
-	"strconv"
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
@@ -10,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 
 	"narad/env/vfs"

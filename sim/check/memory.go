@@ -22,10 +22,12 @@ import (
 var lastingMaps = []string{
 	// By topic or partition.
 	"committer.schedule.files", "consume.keeper.byTopic", "dispatch.Dispatcher.queues",
-	"engine.catalog.topics", "partition.queueStates.byKey", "fanout.Fanout.feeds",
+	"engine.catalog.topics", "partition.queueStates.byKey",
 	"move.leftovers.topics", "topicdir.Tree.lists", "topicdir.list.Partitions",
 	"committer.schedule.suspect", "topicdir.Tree.quarantinedNames", "topicdir.Tree.unidentified",
 	"entry.Witness.Extents",
+	// By topic with a quarantined copy, until an operator removes that.
+	"move.leftovers.open",
 	// By message or run file. A message can arrive late, or return because its ack was lost.
 	"ledger.Ledger.errors", "ledger.Ledger.leases", "ledger.Ledger.open", "ledger.State.Errors",
 	"ledger.State.Leases", "partition.replica.fetched",

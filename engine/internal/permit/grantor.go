@@ -16,8 +16,8 @@ const (
 	expiredAfter = 2 * Lifetime
 	// collectTime is how long permits stay set aside for a node that does not fetch them.
 	collectTime = 500 * time.Millisecond
-	// maxPatience bounds [routing.Permits.Patience], and so how old the news of a silent grantor, or
-	// of a limit that is no longer reached, can be.
+	// maxPatience bounds [routing.Permits.Patience], and so how old the news of a silent grantor,
+	// or of a limit that is no longer reached, can be.
 	maxPatience = 10 * time.Second
 	// plentyMargin is how many permits must be free, beyond as many as a node holds, before the
 	// node may keep spare ones.
