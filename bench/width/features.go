@@ -248,6 +248,7 @@ func fillTopics(spec client.TopicSpec) func(*run) {
 				r.check(r.client.Ack(r.ctx, topic, m.Handle))
 			}
 		})
+		r.rest()
 	}
 }
 
@@ -261,8 +262,9 @@ func fillPartitions(r *run) {
 }
 
 func drainMany(r *run) {
-	all := r.messages(20 * r.size)
-	r.parallel(r.size, func(i int) { r.check(r.client.ProduceBatch(r.ctx, r.topics[i], all[20*i:][:20])) })
+	const each = 8
+	all := r.messages(each * r.size)
+	r.parallel(r.size, func(i int) { r.check(r.client.ProduceBatch(r.ctx, r.topics[i], all[each*i:][:each])) })
 	r.measure(len(all), func() { r.drain(all, r.topics...) })
 }
 
@@ -271,6 +273,7 @@ func waitForRates(r *run) {
 		r.produce(topic, r.messages(3))
 		defer r.wait(topic, 1, func([]byte) bool { return true })()
 	}
+	r.rest()
 	r.idle()
 }
 

@@ -145,16 +145,32 @@ func (r *run) settle() {
 	}, 2*time.Second)
 }
 
-// idle measures one second in which nobody asks for anything.
-func (r *run) idle() {
-	pause := func(d time.Duration) {
-		if !r.options.Quick {
-			time.Sleep(d)
+// rest waits until the servers have all but stopped writing. They save the state of many partitions
+// at a pace that settle does not notice.
+func (r *run) rest() {
+	const period, quiet, limit = 1200 * time.Millisecond, 128 << 10, 25 // a period has a sync of acks
+	io := func() (sum int64) {
+		for _, u := range r.usage() {
+			sum += u.IO
+		}
+		return sum
+	}
+	for range limit {
+		before := io()
+		if r.sleep(period); io()-before < quiet {
+			return
 		}
 	}
-	pause(1500 * time.Millisecond) // until the last acks are synced
-	r.measure(1, func() { pause(time.Second) })
 }
+
+func (r *run) sleep(d time.Duration) {
+	if !r.options.Quick && r.ok() {
+		time.Sleep(d)
+	}
+}
+
+// idle measures one second in which nobody asks for anything.
+func (r *run) idle() { r.measure(1, func() { r.sleep(time.Second) }) }
 
 // restart ends the first node, and measures its start until it has served a job. That work counts
 // as the given number of units.
