@@ -9,7 +9,6 @@ import (
 	"hash/crc32"
 
 	"narad/engine/event"
-	"narad/engine/ledger"
 	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
@@ -207,60 +206,6 @@ func (t *tracker) fetchAndApply(log *segment.Log, a private.ReceiptAction) error
 		return err
 	}
 	return t.tryReceipt(a, true)
-}
-
-// Count opens the partition and counts its open messages.
-func (p *Partition) Count() (c private.Counts, err error) {
-	log, t, err := p.openTracker()
-	if err != nil {
-		return c, err
-	}
-	var mark, hw, heldDelayed int64
-	t.onLedger(func(l *ledger.Ledger) {
-		mark, hw, heldDelayed = l.Mark(), log.HighWatermark(), l.HeldDelayed()
-		s, hidden := l.Stats(hw), l.Hidden()
-		c.Visible = s.Waiting
-		c.NotVisible = int64(p.queue.table.Leases()) + hidden + s.Dying
-		c.Delayed = s.Delayed - hidden
-	})
-	delayed, repeats := p.countUnread(log, mark, hw)
-	c.Visible = max(c.Visible-repeats, 0)
-	delayed = min(heldDelayed+delayed, c.Visible)
-	c.Visible -= delayed
-	c.Delayed += delayed
-	return c, nil
-}
-
-// A count examines at most this much of the records that the intake has not reached.
-const (
-	maxCountedRecords = 4096
-	maxCountedBytes   = 4 << 20
-)
-
-// countUnread returns how many of the records in [from, end) are not due, and how many are repeats
-// that a FIFO queue will drop. It starts with the newest, which are the likeliest to be delayed,
-// and stops at a limit or an error.
-func (p *Partition) countUnread(log *segment.Log, from, end int64) (delayed, repeats int64) {
-	p.queue.mu.Lock()
-	shift := p.shift
-	p.queue.mu.Unlock()
-	wallMs := p.shared.env.Wall().UnixMilli()
-	from = max(from, end-maxCountedRecords)
-	for offset, bytes := end-1, 0; offset >= from && bytes < maxCountedBytes; offset-- {
-		rec, err := log.View(offset)
-		if err != nil {
-			break
-		}
-		bytes += rec.Size()
-		distance, _ := rec.Fields.Verdict()
-		switch ms := rec.Fields.DelayMs(); {
-		case distance > 0 && p.info.Ordered:
-			repeats++
-		case ms > 0 && shift.Local(rec.CommittedMs)+ms > wallMs:
-			delayed++
-		}
-	}
-	return delayed, repeats
 }
 
 // mayHaveStoredLeases reports whether a partition without a lease table may have leases in its

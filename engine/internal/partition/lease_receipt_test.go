@@ -267,11 +267,18 @@ func TestCountSeesDelaysBehindABacklog(t *testing.T) {
 		require.GreaterOrEqual(t, l.counts().Visible, int64(47), "these never had a delay")
 		l.m.JumpWall(time.Hour)
 
-		// Beyond maxCountedBytes, only the total is exact.
-		for range partition.MaxCountedBytes / mib {
-			l.send(engine.Message{Payload: make([]byte, mib), Delay: time.Minute})
+		// A count reads only the new records, so the older ones take nothing from its limit.
+		sendLarge := func(n int) {
+			for range n {
+				l.send(engine.Message{Payload: make([]byte, mib), Delay: time.Minute})
+			}
 		}
-		require.Equal(t, engine.Counts{Visible: 56, Delayed: 5}, l.counts())
+		const limit = partition.MaxCountedBytes / mib
+		sendLarge(limit)
+		require.Equal(t, engine.Counts{Visible: 50, Delayed: 7 + limit}, l.counts())
+		// Beyond the limit, only the total is exact.
+		sendLarge(limit + 1)
+		require.Equal(t, engine.Counts{Visible: 51, Delayed: 7 + 2*limit}, l.counts())
 	})
 }
 
