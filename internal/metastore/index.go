@@ -130,8 +130,8 @@ func (s *State) Clash(name string) (existing string, found bool) {
 	return c.name, found
 }
 
-// deadLetterSources yields the topics that send their dead letters to target, in order.
-func (s *State) deadLetterSources(target string) iter.Seq[string] {
+// DeadLetterSources yields the topics that send their dead letters to target, in order.
+func (s *State) DeadLetterSources(target string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		prefix := sourceKey(target, "")
 		for key := range s.index.sources.From(prefix) {
@@ -144,7 +144,7 @@ func (s *State) deadLetterSources(target string) iter.Seq[string] {
 
 // TakesDeadLetters reports whether a topic is the dead-letter topic of another.
 func (s *State) TakesDeadLetters(name string) bool {
-	for range s.deadLetterSources(name) {
+	for range s.DeadLetterSources(name) {
 		return true
 	}
 	return false

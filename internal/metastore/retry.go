@@ -128,7 +128,7 @@ func (s *State) propagateRetry(name string, before *entry) error {
 	}
 	switch {
 	case e == nil:
-		for name := range s.deadLetterSources(name) {
+		for name := range s.DeadLetterSources(name) {
 			source := s.editEntry(name)
 			source.MaxDeliveries, source.DeadLetterTopic = 0, ""
 		}

@@ -177,7 +177,7 @@ type reportRequest struct {
 func (c *Console) ServeReport(r *rpc.Request) (wire.Message, error) {
 	var q reportRequest
 	_ = r.Decode(&wire.Report{Value: &q}) // without a body, the report is complete
-	return &wire.Report{Value: c.nodeReport(q.Brief)}, nil
+	return &wire.Report{Value: c.nodeReport(c.state(q.Brief, ""), q.Brief)}, nil
 }
 
 // clusterView is what one request knows about the cluster, which may be a single node.
@@ -199,8 +199,9 @@ type clusterView struct {
 }
 
 // withView gathers the members' reports for one request, and passes them to use. Requests take
-// turns, so that only one view of each kind is in memory.
-func (c *Console) withView(r *rounds, use func(*clusterView)) {
+// turns, so that only one view of each kind is in memory. If a topic is named, the view has only
+// that and the topics that exchange dead letters with it.
+func (c *Console) withView(r *rounds, topic string, use func(*clusterView)) {
 	var view *clusterView
 	if peers := c.peers.Load(); peers != nil {
 		view = c.viewOfPeers(peers, r)
@@ -211,13 +212,14 @@ func (c *Console) withView(r *rounds, use func(*clusterView)) {
 	defer r.viewing.Unlock()
 
 	// A round asks only the peers. This node reports on itself for each request.
-	own := c.nodeReport(r.brief)
+	state := c.state(r.brief, topic)
+	own := c.nodeReport(state, r.brief)
 	for i := range view.members {
 		if m := &view.members[i]; m.ID == c.config.Node {
 			m.setReport(own)
 		}
 	}
-	view.views = c.metrics.Topics()
+	view.views = state.Topics
 	view.takesDeadLetters = map[string]bool{}
 	for i := range view.views {
 		view.takesDeadLetters[view.views[i].Topic.DeadLetterTopic] = true

@@ -72,13 +72,21 @@ func (c *Console) refresh() {
 	c.fresh.at = time.Now()
 }
 
-// nodeReport describes this node and the partitions that it owns. A brief one has only what a
-// verdict needs, as of the latest poll, so it waits for no partition.
-func (c *Console) nodeReport(brief bool) *nodeReport {
+// state returns the figures for a report. Brief ones are those of the latest poll, so they wait for
+// no partition. If a topic is named, they cover only what its page shows.
+func (c *Console) state(brief bool, topic string) *metrics.State {
+	if topic != "" {
+		return c.metrics.StateAround(topic)
+	}
 	if !brief {
 		c.refresh()
 	}
-	state := c.metrics.State()
+	return c.metrics.State()
+}
+
+// nodeReport describes this node and the partitions that it owns. A brief one has only what a
+// verdict needs.
+func (c *Console) nodeReport(state *metrics.State, brief bool) *nodeReport {
 	r := &nodeReport{Vitals: c.vitalStatus(state), Topics: map[string]topicReport{}}
 	failingLedgers := 0
 	for _, v := range state.Topics {

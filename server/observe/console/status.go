@@ -105,7 +105,7 @@ type statusQuery struct {
 	order      string // one of statusOrders
 	descending bool
 	page, size int    // the first page is 1
-	topic      string // also describe this topic
+	topic      string // describe this topic, and leave out those that its page does not name
 	node       string // count only this node
 }
 
@@ -194,7 +194,7 @@ type (
 
 // statusFor builds the response to q. Topics that the user may not read count nowhere.
 func (c *Console) statusFor(q statusQuery, may rights) (s *status) {
-	c.withView(&c.pages, func(view *clusterView) { s = c.summarize(view, q, may) })
+	c.withView(&c.pages, q.topic, func(view *clusterView) { s = c.summarize(view, q, may) })
 	return s
 }
 

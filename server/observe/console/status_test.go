@@ -257,3 +257,16 @@ func TestStatusWarnsOfAFillingDisk(t *testing.T) {
 		require.ElementsMatch(t, want, askData(t, r, "", everything).Problems, "%d bytes", free)
 	}
 }
+
+// A topic's page costs the same however many other topics there are.
+func TestTopicPageLeavesOutUnrelatedTopics(t *testing.T) {
+	r := newRig(t, Config{})
+	r.topic("other", 1)
+	r.topic("dead", 1)
+	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "jobs", MaxDeliveries: 1, DeadLetterTopic: "dead"})
+	require.NoError(t, err)
+	for _, topic := range []string{"jobs", "dead"} {
+		require.Equal(t, []string{"dead", "jobs"}, names(askData(t, r, "sort=name&topic="+topic, everything)))
+	}
+	require.Zero(t, r.console.fresh.at, "all topics were described")
+}

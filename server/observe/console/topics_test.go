@@ -176,5 +176,6 @@ func TestDeletionLeavesTheVerdict(t *testing.T) {
 	r.sample()
 	notes := askData(t, r, "topic=jobs", everything).Topic.Notes
 	require.Contains(t, notes, health.TopicProblem{Kind: health.Failing, Text: "jobs are failing"})
+	r.poll()
 	require.EqualValues(t, rateStep.Milliseconds(), r.console.Signs(&r.m.Topics()[0]).SinceConsumerMs)
 }

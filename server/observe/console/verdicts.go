@@ -15,7 +15,7 @@ import (
 // verdicts judges every topic, for a scrape.
 func (c *Console) verdicts() map[string]health.Verdict {
 	all := map[string]health.Verdict{}
-	c.withView(&c.scrapes, func(view *clusterView) {
+	c.withView(&c.scrapes, "", func(view *clusterView) {
 		for i := range view.views {
 			info := &view.views[i].Topic
 			if v := view.verdict(info, view.topic(info, "")); len(v) > 0 {

@@ -53,6 +53,28 @@ func (m *Metrics) State() *State {
 	return s
 }
 
+// StateAround is like State, but has only one topic, its dead-letter topic and the topics whose
+// dead letters it takes. It describes them now, so its cost does not depend on the others.
+func (m *Metrics) StateAround(topic string) *State {
+	s := m.State()
+	s.Topics = nil
+	e := m.engine.Load()
+	if e == nil {
+		return s
+	}
+	names := append(slices.Collect(e.Metastore().State().DeadLetterSources(topic)), topic)
+	if t, err := e.Topic(topic); err == nil && t.DeadLetterTopic != "" {
+		names = append(names, t.DeadLetterTopic)
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if view, err := e.Describe(name); err == nil { // it may have been deleted
+			s.Topics = append(s.Topics, view)
+		}
+	}
+	return s
+}
+
 // AgeSeconds returns the age of a partition's first unsettled message, or 0 if it is unknown.
 func (s *State) AgeSeconds(topic string, p *private.PartitionView) float64 {
 	seconds, _ := ageOf(p, s.heads[engine.Key{Topic: topic, Partition: p.Partition}], s.nowMs)
