@@ -268,6 +268,18 @@ func TestOtherTenantsNamesAreHidden(t *testing.T) {
 	}
 }
 
+func TestListConfirmsNoHiddenDeadLetterTopic(t *testing.T) {
+	s := newSecured(t, settings{}, map[string][]metastore.Grant{"eve": grant("produce", "mine")})
+	for _, body := range []string{
+		`{"name":"secret","tracked":true}`, `{"name":"mine","max_deliveries":1,"dead_letter_topic":"secret"}`,
+	} {
+		require.Equal(t, 201, s.by("root", "POST", "/v1/topics", body).status)
+	}
+	const sources = "/v1/topics?dead_letter_topic=secret"
+	require.Contains(t, s.by("root", "GET", sources, "").body, "mine")
+	require.Contains(t, s.by("eve", "GET", sources, "").body, `"topics":[]`)
+}
+
 func TestBrowsers(t *testing.T) {
 	overEachTransport(t, func(t *testing.T, o settings) {
 		o.AllowedHosts = []string{"*.Corp.example"}

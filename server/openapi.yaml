@@ -342,6 +342,7 @@ paths:
       parameters:
         - {name: limit, in: query, schema: {type: integer, minimum: 1, default: 100}, description: Clamped to 1000.}
         - {name: page_token, in: query, allowEmptyValue: true, schema: {type: string}}
+        - {name: dead_letter_topic, in: query, schema: {type: string}, description: Lists only the topics whose dead letters go to this one.}
       responses:
         "200":
           description: Topics, sorted by name.

@@ -283,6 +283,18 @@ func TestPartitionStats(t *testing.T) {
 	require.Equal(t, 400, n.get("/v1/topics/orders?partition=3").status)
 }
 
+func TestListSourcesOfDeadLetters(t *testing.T) {
+	n := newNode(t, settings{})
+	n.topic(`"name":"dead","tracked":true`)
+	for _, name := range []string{"a", "z"} {
+		n.topic(`"name":"` + name + `","max_deliveries":1,"dead_letter_topic":"dead"`)
+	}
+	const page = "/v1/topics?dead_letter_topic=dead&limit=1&page_token="
+	require.Regexp(t, `"name":"a".*"next_page_token":"a"`, n.get(page).body)
+	require.Regexp(t, `"name":"z".*"next_page_token":""`, n.get(page+"a").body)
+	require.Contains(t, n.get("/v1/topics?dead_letter_topic=a").body, `"topics":[]`)
+}
+
 func TestListTopics(t *testing.T) {
 	n := newNode(t, settings{})
 	require.Equal(t, `{"topics":[],"next_page_token":""}`+"\n", n.get("/v1/topics").body)

@@ -183,7 +183,12 @@ func (s *Server) listTopics(x *exchange) error {
 	limit = min(limit, maxPageSize)
 	after, _ := q.first("page_token")
 
-	topics, err := x.topicsAfter(after, limit+1) // the extra one shows whether there is a next page
+	var topics []topicBody // one more than the limit, which shows whether there is a next page
+	if target, given := q.first("dead_letter_topic"); given {
+		topics, err = x.sourcesAfter(target, after, limit+1)
+	} else {
+		topics, err = x.topicsAfter(after, limit+1)
+	}
 	if err != nil {
 		return err
 	}
@@ -197,6 +202,18 @@ func (s *Server) listTopics(x *exchange) error {
 	}
 	page.Topics = append(page.Topics, topics...)
 	return x.value(http.StatusOK, page)
+}
+
+// sourcesAfter is like topicsAfter for the topics whose dead letters go to target.
+func (x *exchange) sourcesAfter(target, after string, limit int) (all []topicBody, err error) {
+	topics, err := x.call.FindTopics(after, limit, func(t *metastore.Topic) bool {
+		// The filter must not confirm a guess at a name that is hidden from the user.
+		return t.DeadLetterTopic == target && x.call.HideTarget(t.Retry).DeadLetterTopic == target
+	})
+	for _, t := range topics {
+		all = append(all, x.topicBodyOf(t))
+	}
+	return all, err
 }
 
 // deleteTopic deletes a topic and its messages.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/url"
 	"strings"
 
 	"narad/client"
@@ -63,17 +65,26 @@ func usesTarget(ctx context.Context, c *client.Client, target string) bool {
 
 // deadLetterSources returns the topics that the user can see and whose dead letters go to target.
 func deadLetterSources(ctx context.Context, c *client.Client, target string) ([]string, error) {
-	topics, err := c.Topics(ctx)
-	if err != nil {
-		return nil, err
-	}
 	var sources []string
-	for _, t := range topics {
-		if t.DeadLetterTopic == target {
-			sources = append(sources, t.Name)
+	query := url.Values{"dead_letter_topic": {target}, "limit": {"1000"}}
+	for {
+		var page struct {
+			Topics []client.Topic `json:"topics"`
+			Next   string         `json:"next_page_token"`
 		}
+		if err := c.Call(ctx, http.MethodGet, "/v1/topics", query, nil, &page); err != nil {
+			return nil, err
+		}
+		for _, t := range page.Topics {
+			if t.DeadLetterTopic == target { // an older server ignores the filter
+				sources = append(sources, t.Name)
+			}
+		}
+		if page.Next == "" {
+			return sources, nil
+		}
+		query.Set("page_token", page.Next)
 	}
-	return sources, nil
 }
 
 // addRetryRows adds a tracked topic's settings to the output of `topic info`.

@@ -84,13 +84,11 @@ func (r *Replica) Get(name string) (Topic, bool) { return r.State().Topic(name) 
 // List implements [Store].
 func (r *Replica) List(after string, limit int) []Topic {
 	topics := []Topic{}
-	for name, e := range r.State().entries.From(after) {
+	for t := range r.State().TopicsAfter(after) {
 		if limit > 0 && len(topics) == limit {
 			break
 		}
-		if name != after {
-			topics = append(topics, e.Topic)
-		}
+		topics = append(topics, *t)
 	}
 	return topics
 }

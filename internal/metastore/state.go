@@ -76,6 +76,18 @@ func (s *State) AllTopics() iter.Seq2[*Topic, []Link] {
 	}
 }
 
+// TopicsAfter yields the topics whose names sort after the given one, in order. They must not be
+// modified.
+func (s *State) TopicsAfter(after string) iter.Seq[*Topic] {
+	return func(yield func(*Topic) bool) {
+		for name, e := range s.entries.From(after) {
+			if name != after && !yield(&e.Topic) {
+				return
+			}
+		}
+	}
+}
+
 func (s *State) entry(name string) *entry {
 	e, _ := s.entries.Get(name)
 	return e

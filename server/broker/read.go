@@ -118,11 +118,11 @@ func (c *Call) FindTopics(
 	if err := c.ReserveRead(LargestRead); err != nil {
 		return nil, err
 	}
-	for t := range c.b.state().AllTopics() {
+	for t := range c.b.state().TopicsAfter(after) {
 		if len(topics) == limit {
 			break
 		}
-		if t.Name > after && match(t) && c.May(auth.Read, t.Name, t.Owner) {
+		if match(t) && c.May(auth.Read, t.Name, t.Owner) {
 			topics = append(topics, t)
 		}
 	}
