@@ -129,7 +129,7 @@ func (n *node) recordLeaderChange(group int) int {
 func (n *node) recordFailover(group int) int {
 	h := n.history
 	start := h.blockedSince(n)
-	var allBlocked time.Duration // since when no follower has been able to store anything
+	var blocked []time.Duration // since when each follower has been unable to store anything
 	// A flaky link counts only from the time at which n had a good link to no follower.
 	anyFlaky, allOutOfTouch := h.now(), time.Duration(0)
 	for _, replica := range h.replicasOf(group, n) {
@@ -141,11 +141,17 @@ func (n *node) recordFailover(group int) int {
 			if !replica.inService() {
 				since = h.unreachableSince(replica)
 			}
-			allBlocked = max(allBlocked, since)
+			blocked = append(blocked, since)
 		}
 	}
-	if allBlocked > 0 { // the group has followers
-		start = min(start, allBlocked)
+	slices.Sort(blocked)
+	if len(blocked) > 0 {
+		start = min(start, blocked[len(blocked)-1])
+	}
+	// While a replica is being replaced, its successor may not vote yet. Two blocked followers are
+	// then enough, if the leader has in fact committed nothing.
+	if w := n.commits[group]; len(blocked) > 2 && w != nil && w.stuckSince > 0 {
+		start = min(start, max(blocked[1], w.stuckSince))
 	}
 	start = min(start, max(anyFlaky, allOutOfTouch))
 	i := h.add(history.Failover, n.name, 0, h.partitionsOf(group))
