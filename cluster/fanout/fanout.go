@@ -244,12 +244,16 @@ func (f *Fanout) startFeeds(state *metastore.State, topic string, ended func(*fe
 	}
 	t, _ := state.Topic(topic)
 	feeds := make(topicFeeds, t.Partitions)
-	for _, at := range f.partitionsHere(state, topic) {
-		d := f.feedOf(keyOf(at))
-		if d == nil || ended(d) {
-			d = startFeed(f, at, state)
+	// A feed runs until its epoch ends, even if its group has meanwhile preferred another leader.
+	for p, d := range f.feedsOf(topic) {
+		if d != nil && !ended(d) {
+			feeds[p] = d
 		}
-		feeds[at.Partition] = d
+	}
+	for _, at := range f.partitionsHere(state, topic) {
+		if feeds[at.Partition] == nil {
+			feeds[at.Partition] = startFeed(f, at, state)
+		}
 	}
 	f.feeds.Store(new(f.feeds.Load().With(topic, &feeds)))
 	for _, d := range feeds {

@@ -10,8 +10,11 @@ import (
 	"narad/engine/dispatch"
 	"narad/engine/private"
 	"narad/engine/topicdir"
+	"narad/env"
+	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/treemap"
 	"narad/segment"
 )
 
@@ -69,4 +72,22 @@ func TestSavedCursorAfterATakeover(t *testing.T) {
 		c := d.firstCursor(store.State(), metastore.Link{}, private.PartitionView{HighWatermark: 9})
 		require.Equal(t, want, c.Next)
 	}
+}
+
+// A group can prefer another leader within an epoch. A feed that was then dropped from the index
+// would never be stopped, and would keep the node from shutting down.
+func TestRunningFeedStaysInTheIndex(t *testing.T) {
+	store, parent := metastoretest.NewStore(), metastoretest.Topic("parent", 1)
+	require.NoError(t, store.Create(parent))
+	link := metastore.ParentLink{
+		Parent: parent.Name, ParentID: parent.ID,
+		Link: metastore.Link{Child: "child", Epoch: "000000000000000e"},
+	}
+	require.NoError(t, store.Propose(metastore.CreateChild(link, metastoretest.Topic("child", 2), nil)))
+
+	f := &Fanout{opts: Options{Calls: new(rpc.Endpoint), Volume: "not the owner's"}}
+	d := &feed{loop: env.OS().NewLoop()}
+	f.feeds.Store(new(treemap.Map[*topicFeeds]{}.With(parent.Name, &topicFeeds{d})))
+	f.startFeeds(store.State(), parent.Name, func(*feed) bool { return false })
+	require.Same(t, d, f.feedOf(base.Key{Topic: parent.Name}))
 }
