@@ -143,6 +143,7 @@ func redrive(r *run) {
 func act(action client.Action, traits ...trait) func(*run) {
 	return func(r *run) {
 		topic, dead := r.withDeadLetters(r.messages(r.size, traits...))
+		r.forget(topic)
 		r.measure(r.size, func() { r.actOnAll(action, topic) })
 		switch action {
 		case client.ActionRun:
@@ -177,6 +178,7 @@ func fillLeases(r *run) {
 }
 
 func listMessages(r *run) {
+	r.forget(r.anyTopic())
 	r.repeat(1, r.size, func() { r.expect("listed messages", len(r.list(r.anyTopic(), "")), r.size) })
 }
 
@@ -184,6 +186,7 @@ func search(r *run) {
 	topic, wanted := r.anyTopic(), r.messages(1, withID, delayed)
 	r.check(r.client.ProduceBatch(r.ctx, topic, wanted))
 	r.awaitOpen(topic, r.size+1)
+	r.forget(topic)
 	var found []string
 	r.measure(r.size, func() { found = r.list(topic, wanted[0].ID) })
 	r.expect("found messages", len(found), 1)
@@ -213,6 +216,7 @@ func showMessage(r *run) {
 
 func export(r *run) {
 	path := r.file(nil)
+	r.forget(r.anyTopic())
 	r.measure(r.size, func() { r.cli("message", "export", r.anyTopic(), "--output", path) })
 	file, err := os.ReadFile(path)
 	r.check(err)
@@ -259,6 +263,7 @@ func fillPartitions(r *run) {
 	r.produce(topic, all)
 	r.drain(all, topic)
 	r.topics = []string{topic}
+	r.rest()
 }
 
 func drainMany(r *run) {
@@ -438,7 +443,8 @@ func grant(r *run) {
 		if topic = r.name(); r.via == viaCLI {
 			r.cli("user", "grant", user, "--replace", "--grant", "produce:"+topic)
 		} else {
-			r.checked(r.client.SetGrants(r.ctx, user, []client.Grant{{Action: "produce", Patterns: []string{topic}}}))
+			grants := []client.Grant{{Action: "produce", Patterns: []string{topic}}}
+			r.checked(r.client.SetGrants(r.ctx, user, grants))
 		}
 	})
 	changed, err := r.client.User(r.ctx, user)

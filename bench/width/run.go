@@ -172,15 +172,19 @@ func (r *run) sleep(d time.Duration) {
 // idle measures one second in which nobody asks for anything.
 func (r *run) idle() { r.measure(1, func() { r.sleep(time.Second) }) }
 
+// forget empties the server's cache of a topic's records. Otherwise a small backlog would need no
+// I/O, and reading a large one once would look like growth.
+func (r *run) forget(topic string) {
+	r.check(r.reboot((*testcluster.Node).Stop))
+	r.backlog(topic) // opens its partitions
+}
+
 // restart ends the first node, and measures its start until it has served a job. That work counts
 // as the given number of units.
 func (r *run) restart(units int, end func(*testcluster.Node) error) {
 	topic, job := r.topic(tracked), r.messages(1)
 	r.store(topic, job)
-	r.check(end(r.first()))
-	r.plain.CloseIdleConnections()
-	r.check(r.first().Start())
-	r.check(r.first().AwaitReady())
+	r.check(r.reboot(end))
 	r.drain(job, topic)
 	r.settle()
 	u := r.usage()[r.first().Process().Pid()]

@@ -26,7 +26,7 @@ type stage struct {
 	cluster *testcluster.Cluster
 	client  *client.Client
 	plain   *http.Client  // for HTTP and SQS
-	sqsURL  func() string // of the first node, until it restarts
+	sqsURL  func() string // of the first node
 	topics  []string      // those that the scene's fill has created
 }
 
@@ -38,7 +38,7 @@ func newStage(o Options, s *scene, binary string, size int) (_ *stage, err error
 	if st.cluster, err = launch(s, binary, st.dir); err != nil {
 		return nil, err
 	}
-	st.sqsURL = sync.OnceValue(func() string { return "http://" + st.first().Process().Listener("sqs") })
+	st.findSQS()
 	st.plain = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: clients}}
 	if st.client, err = client.New(st.urls(), client.Options{Username: admin, Password: password}); err != nil {
 		st.cluster.Close()
@@ -78,6 +78,21 @@ func (st *stage) close() {
 
 // first returns the node that gets the requests of HTTP and SQS.
 func (st *stage) first() *testcluster.Node { return st.cluster.Nodes[0] }
+
+// findSQS sets sqsURL. The port differs for each start.
+func (st *stage) findSQS() {
+	st.sqsURL = sync.OnceValue(func() string { return "http://" + st.first().Process().Listener("sqs") })
+}
+
+// reboot ends the first node, and starts it again.
+func (st *stage) reboot(end func(*testcluster.Node) error) error {
+	if err := end(st.first()); err != nil {
+		return err
+	}
+	st.plain.CloseIdleConnections()
+	st.findSQS()
+	return testcluster.StartAll(st.first())
+}
 
 func (st *stage) urls() string {
 	var urls []string
