@@ -135,14 +135,20 @@ func (d *feed) follow() error {
 	if state == d.followed || !d.current(state) {
 		return nil
 	}
-	log, err := d.status()
-	if err != nil {
-		return err
+	// The feed is not woken for a change to other topics, so such a change must give it no work.
+	links := state.Children(d.at.Topic)
+	serves := func(w *worker, l metastore.Link) bool { return w.name.Epoch == l.Epoch }
+	var log private.PartitionView
+	if !slices.EqualFunc(d.workers, links, serves) {
+		var err error
+		if log, err = d.status(); err != nil {
+			return err
+		}
 	}
 
 	var workers, added []*worker
-	for _, link := range state.Children(d.at.Topic) {
-		at := slices.IndexFunc(d.workers, func(w *worker) bool { return w.name.Epoch == link.Epoch })
+	for _, link := range links {
+		at := slices.IndexFunc(d.workers, func(w *worker) bool { return serves(w, link) })
 		if at >= 0 {
 			workers = append(workers, d.workers[at])
 			continue
