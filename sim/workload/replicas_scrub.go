@@ -54,13 +54,16 @@ func (r *replicasRun) scrubDamageAway() {
 	// messages.
 	strict := r.plan.Cluster.Prompt && !r.plan.Topics[0].DeleteAcked
 	// A new leader and the source of a fill read their last record, and report its damage at once
-	// too.
-	var allowed time.Duration
-	if len(flips) > 1 && hitsAnEnd {
-		allowed = maxRepairPause
-	}
+	// too. The damage on the other replica may be left from an earlier script.
 	remains := func(c *corruption) bool {
 		return c.frame.isCorruptOn(c.node.m.Disk()) && !canRead(c.node.m.Disk(), key, c.frame)
+	}
+	isOnAnother := func(c *corruption) bool {
+		return c.key == key && c.node != flips[0].node && remains(c)
+	}
+	var allowed time.Duration
+	if hitsAnEnd && (len(flips) > 1 || slices.ContainsFunc(r.corrupt, isOnAnother)) {
+		allowed = maxRepairPause
 	}
 	for round := 0; slices.ContainsFunc(flips, remains); round++ {
 		if round == 60 {
