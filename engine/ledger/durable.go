@@ -201,7 +201,7 @@ func (l *Ledger) Seize(offset int64) bool {
 	}
 	wasDelayed := l.delayed.remove(offset)
 	if wasDelayed {
-		l.retrying -= l.open[offset].failed()
+		l.tally.add(l.open[offset].Entry, -1)
 	}
 	return wasDelayed
 }
@@ -220,14 +220,7 @@ func (l *Ledger) Hide(offset int64, delay time.Duration) {
 }
 
 // Hidden returns how many of the delayed entries in memory have been received before.
-func (l *Ledger) Hidden() (n int64) {
-	for _, s := range l.delayed {
-		if l.open[s.offset].FirstMs != 0 {
-			n++
-		}
-	}
-	return n
-}
+func (l *Ledger) Hidden() int64 { return l.tally.received }
 
 // Mark returns the first offset that the intake has not reached.
 func (l *Ledger) Mark() int64 { return l.mark }

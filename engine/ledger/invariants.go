@@ -44,7 +44,7 @@ func (l *Ledger) verify() {
 	}
 	l.verifyQueue(l.ready, true)
 	l.verifyQueue(l.delayed, false)
-	invariant.Check(l.retrying == l.countRetrying(), "ledger: the retrying entries are counted")
+	invariant.Check(l.tally == l.countDelayed(), "ledger: the delayed entries are counted")
 	for _, offset := range l.dying {
 		invariant.Check(l.open[offset].Dying != 0 && l.policy.MaxDeliveries > 0,
 			"ledger: a dying entry has a reason and a dead-letter topic")

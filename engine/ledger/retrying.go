@@ -10,12 +10,23 @@ import "narad/env/vfs"
 // failed returns 1 if the entry has failed before, and otherwise 0.
 func (e Entry) failed() int64 { return int64(min(e.Failures, 1)) }
 
-// countRetrying computes l.retrying in linear time.
-func (l *Ledger) countRetrying() (n int64) {
-	for _, s := range l.delayed {
-		n += l.open[s.offset].failed()
+// delayedTally counts the delayed entries in memory that have failed, and that have been received.
+type delayedTally struct{ failed, received int64 }
+
+// add counts an entry that enters the delayed queue, with a sign of 1, or leaves it, with -1.
+func (t *delayedTally) add(e Entry, sign int64) {
+	t.failed += sign * e.failed()
+	if e.FirstMs != 0 {
+		t.received += sign
 	}
-	return n
+}
+
+// countDelayed computes l.tally in linear time.
+func (l *Ledger) countDelayed() (t delayedTally) {
+	for _, s := range l.delayed {
+		t.add(l.open[s.offset].Entry, 1)
+	}
+	return t
 }
 
 // UncountedRuns returns the runs that [Stats.Retrying] leaves out until [Ledger.SetFailed].

@@ -66,7 +66,7 @@ func (l *Ledger) BeginSpill() *Spill {
 	due := min(len(l.ready), keep)
 	l.ready = append(l.ready[:0], slots[:due]...)
 	l.delayed = append(l.delayed[:0], slots[due:keep]...)
-	l.retrying = l.countRetrying()
+	l.tally = l.countDelayed()
 
 	l.spill = &Spill{ID: l.random.Uint64(), Entries: make([]Entry, 0, len(slots)-keep)}
 	for _, s := range slots[keep:] {

@@ -24,7 +24,7 @@ func (l *Ledger) Stats(hw int64) Stats {
 	s := Stats{
 		Waiting:  int64(len(l.ready)+l.lines.due+l.held()) + max(hw-l.mark, 0),
 		Delayed:  int64(len(l.delayed)),
-		Retrying: l.retrying,
+		Retrying: l.tally.failed,
 		Dying:    int64(len(l.dying)),
 		Runs:     len(l.runs),
 	}
