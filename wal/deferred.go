@@ -22,7 +22,7 @@ const (
 	// they take deferBytes, so that they hardly slow down the append that has to write them.
 	deferFor   = time.Second
 	deferBytes = 128 << 10
-	// MaxDeferred bounds the number of deferred records that a crash can drop: those of two batches.
+	// MaxDeferred bounds the deferred records that a crash can drop: those of two batches.
 	MaxDeferred = 2 * (deferBytes/record.WALHeaderSize + 1)
 )
 
