@@ -315,9 +315,12 @@ func (n *node) loseConsumes() {
 	for _, calls := range n.consuming { // order-free: they are sorted below
 		for _, c := range calls {
 			kind := h.current[c.Topic].Kind
-			mayHaveFailed := c.Embedded && kind == history.Tracked && h.hasOutlastedLease(c)
+			mayHaveFailed := c.Embedded && kind != "" && kind != history.Plain && h.hasOutlastedLease(c)
+			if !mayHaveFailed { // otherwise clients may have seen that failure already
+				c.Start = h.now()
+			}
 			if h.Nodes > 1 && kind != "" || kind == history.DurableLeases || kind == history.Ordered || mayHaveFailed {
-				c.Start, c.End, c.Outcome, c.Pinned, c.Partition = h.now(), h.now(), history.Unknown, false, 0
+				c.End, c.Outcome, c.Pinned, c.Partition = h.now(), history.Unknown, false, 0
 				lost = append(lost, c)
 			}
 		}
