@@ -316,7 +316,9 @@ func (n *node) loseConsumes() {
 		for _, c := range calls {
 			kind := h.current[c.Topic].Kind
 			mayHaveFailed := c.Embedded && kind != "" && kind != history.Plain && h.hasOutlastedLease(c)
-			if !mayHaveFailed { // otherwise clients may have seen that failure already
+			if mayHaveFailed { // clients may have seen that failure already
+				c.Start = n.firstStalledSince(c.Start)
+			} else {
 				c.Start = h.now()
 			}
 			if h.Nodes > 1 && kind != "" || kind == history.DurableLeases || kind == history.Ordered || mayHaveFailed {

@@ -394,6 +394,18 @@ func (n *node) stalledSince(since time.Duration) (total time.Duration) {
 	return total
 }
 
+// firstStalledSince returns the first instant since a time at which n was stalled or paused, or the
+// current time if there is none.
+func (n *node) firstStalledSince(since time.Duration) time.Duration {
+	first := n.history.now()
+	for _, f := range n.history.Faults {
+		if f.Node == n.name && (f.Kind == history.Stall || f.Kind == history.Pause) && f.End > since {
+			first = min(first, max(f.Start, since))
+		}
+	}
+	return first
+}
+
 func (n *node) wasDown(from, to time.Duration) bool {
 	return slices.ContainsFunc(n.outages, func(o outage) bool { return o.from <= to && from < o.until })
 }

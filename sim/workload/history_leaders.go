@@ -148,11 +148,6 @@ func (n *node) recordFailover(group int) int {
 	if len(blocked) > 0 {
 		start = min(start, blocked[len(blocked)-1])
 	}
-	// While a replica is being replaced, its successor may not vote yet. Two blocked followers are
-	// then enough, if the leader has in fact committed nothing.
-	if w := n.commits[group]; len(blocked) > 2 && w != nil && w.stuckSince > 0 {
-		start = min(start, max(blocked[1], w.stuckSince))
-	}
 	start = min(start, max(anyFlaky, allOutOfTouch))
 	i := h.add(history.Failover, n.name, 0, h.partitionsOf(group))
 	f := &h.Faults[i]
@@ -161,7 +156,25 @@ func (n *node) recordFailover(group int) int {
 	if w := n.commits[group]; w != nil && w.overdueAt > 0 {
 		f.Start, f.End = min(f.Start, w.stuckSince), w.overdueAt-1
 	}
+	if len(blocked) > 2 && blocked[1] < f.Start {
+		n.extendIfStuck(i, group, blocked[1])
+	}
 	return i
+}
+
+// extendIfStuck handles a failover while a replica is being replaced. Its successor may not vote
+// yet, so two blocked followers can be enough to stop the leader. The failover begins with them if
+// the leader has in fact committed nothing since it took an ack.
+func (n *node) extendIfStuck(fault, group int, blockedSince time.Duration) {
+	w, member := n.commits[group], n.member
+	if w == nil || w.stuckSince == 0 || member == nil {
+		return
+	}
+	n.run.w.Go("recorder", func() { // the group emits its events with its lock held
+		if f := &n.history.Faults[fault]; member.CommitIndex(group+1) == w.index {
+			f.Start = min(f.Start, max(blockedSince, w.stuckSince))
+		}
+	})
 }
 
 // commitWatch follows the commits of a leader, as far as its clients' acks show them.
