@@ -119,7 +119,7 @@ func newNodeMetrics(outputDropped func() uint64) *nodeMetrics {
 func (m *nodeMetrics) addHists() {
 	counts := []float64{1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024}
 	m.walSync = m.hist("ingress_wal_sync_seconds",
-		"Duration of a WAL sync. Every produce waits for one.", newSeconds(diskBounds))
+		"Duration of a WAL sync. Produces wait for one, unless they wait for their partition.", newSeconds(diskBounds))
 	m.walRecords = m.hist("ingress_wal_batch_records", "Messages accepted per WAL sync.", newCounts(counts))
 	m.walBytes = m.hist("ingress_wal_batch_bytes",
 		"Bytes per WAL sync.", newCounts(prometheus.ExponentialBuckets(256, 4, 9)))
