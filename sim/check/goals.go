@@ -150,7 +150,7 @@ var goals = []Goal{
 	{"RTY-14 switched", "a topic became tracked under live leases", OneNode},
 	{"RTY-16 offer expired", "a long lease that no consumer had received ended early", OneNode},
 	{"RTY-17 resumed", "a lease outlasted a graceful stop or a move", OneNode},
-	{"RTY-18", "a lone message was accepted with one sync", OneNode},
+	{"RTY-18 lone", "a lone message was accepted with one sync", OneNode},
 	{"RTY-18 switch", "a lone message waited for the WAL after all", OneNode},
 	{"RTY-18 crash", "a recovered WAL lacked lone messages, and reused their numbers", OneNode},
 	{"INV-33 sent again", "a child was sent a record that it already had", Cluster},

@@ -79,7 +79,7 @@ func (n *Node) checkAccepted(v event.Accepted) {
 	n.checked[acceptCheck]++
 	isTracked := n.cycle.known[topicKey{v.Key.Topic, v.Incarnation}].topic.Tracked
 	if isTracked && n.log.isLone(v.Seq) {
-		n.Goal("RTY-18")
+		n.Goal("RTY-18 lone")
 		return
 	}
 	n.fail(n.log.accepted(v.Seq))
