@@ -102,7 +102,9 @@ func (d *Dispatcher) isPrompt(q *sendQueue, now env.Instant) bool {
 	at := q.dest.Address()
 	isDiverted := q.spill != nil || d.outages[at] != nil || len(d.reroutes[at]) > 0
 	isSlow := q.took > LoneWait || q.inFlight > 0 && now.Sub(q.started) > LoneWait/2
-	return !isDiverted && !isSlow && len(q.skipped) == 0 && d.hasRoomIn(q)
+	// Producers that queue for one partition wait for two commits, but for one sync of the WAL.
+	isBusy := q.size() > 1 || len(q.skipped) > 0
+	return !isDiverted && !isSlow && !isBusy && d.hasRoomIn(q)
 }
 
 // awaitLone reports whether record seq is done before the deadline, and before a commit fails.
