@@ -149,7 +149,9 @@ func (ck *quietChecker) retries(v engine.Event) {
 	case dispatch.Spilled:
 		ck.cancelRetry(v.Key)
 	case dispatch.SpillEnded:
-		delete(ck.cycle.failed, v.Key)
+		if !v.Dedup { // a dedup log has its own queue, and leaves the partition's backoff alone
+			delete(ck.cycle.failed, v.Key)
+		}
 	}
 }
 

@@ -149,7 +149,9 @@ func (r *run) stillPlain(topic string, err error) bool {
 		topic == r.plan.Topics[0].Name
 }
 
-func hasAttributes(m engine.Message) bool { return m.ID != "" || m.Headers != nil || m.Delay > 0 }
+func hasAttributes(m engine.Message) bool {
+	return m.ID != "" || m.Headers != nil || len(m.Attributes) > 0 || m.Delay > 0
+}
 
 // partitionOrAny returns the partition whose owner a request depends on. A request that needs a
 // topic's setting may also depend on the metastore's leader, which can be any node.
