@@ -530,13 +530,8 @@ func (r *run) declaredFaults() (all []history.Fault) {
 				history.Fault{Kind: history.Clock, Node: f.skewed, By: f.By, Start: f.From, End: f.From},
 				history.Fault{Kind: history.Clock, Node: f.skewed, By: -f.By, Start: f.To, End: f.To})
 		case kind == history.Crash:
-			// What a crashed process has written is synced only by its successor, so the time in
-			// between does not count towards the window of a power loss.
-			follows := func(g fault) bool {
-				return g.Cause == "power-loss" && g.Node == f.Node && f.From < g.From && g.From <= f.To+powerLossWindow
-			}
-			if slices.ContainsFunc(faults, follows) {
-				all = append(all, r.declare(f, history.Stall, nil))
+			if isLeftUnsynced(f, faults) {
+				all = append(all, r.declare(f, history.PowerLoss, hit))
 			}
 		}
 		if kind != "" {
@@ -547,6 +542,26 @@ func (r *run) declaredFaults() (all []history.Fault) {
 		all = append(all, r.failovers()...)
 	}
 	return all
+}
+
+// isLeftUnsynced reports whether the power fails before the successor of a crashed process need
+// have synced what that has written. The crash then costs as much as a power loss.
+func isLeftUnsynced(crash fault, faults []fault) bool {
+	syncedBy := crash.To + powerLossWindow
+	for _, f := range faults { // in the order in which they began
+		if f.Node != crash.Node || f.To <= crash.From || f.From > syncedBy {
+			continue
+		}
+		switch historyKinds[f.Cause] {
+		case history.PowerLoss:
+			if f.From > crash.From {
+				return true
+			}
+		case history.Stall, history.Pause, history.Crash:
+			syncedBy = max(syncedBy, f.To+powerLossWindow)
+		}
+	}
+	return false
 }
 
 // declare returns f as a fault of the history that has hit only the given partitions.
