@@ -9,6 +9,7 @@ import (
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/base"
 	"narad/segment"
 	"narad/sim/model"
 )
@@ -142,16 +143,26 @@ func (ck *quietChecker) retries(v engine.Event) {
 		}
 	case dispatch.DestinationHung:
 		ck.cancelRetry(v.Key) // the commit was retried and is still in progress
-	case dispatch.Stored:
-		if ck.World.Current().Name() != "spill log" { // its commits have a backoff of their own
-			delete(ck.cycle.failed, v.Key)
-		}
+	case dispatch.Dispatched:
+		ck.succeeded(v.Key, v.Incarnation)
+	case dispatch.Recognised:
+		ck.succeeded(v.Key, v.Incarnation)
 	case dispatch.Spilled:
 		ck.cancelRetry(v.Key)
 	case dispatch.SpillEnded:
 		if !v.Dedup { // a dedup log has its own queue, and leaves the partition's backoff alone
 			delete(ck.cycle.failed, v.Key)
 		}
+	}
+}
+
+// succeeded resets a partition's backoff. A spill log has a backoff of its own, and so has an
+// incarnation that was replaced during its commit.
+func (ck *quietChecker) succeeded(key engine.Key, id base.Incarnation) {
+	p := ck.cycle.all[incKey{key, id}]
+	isReplaced := p != nil && p.gone && ck.parts[key] != p
+	if !isReplaced && ck.World.Current().Name() != "spill log" {
+		delete(ck.cycle.failed, key)
 	}
 }
 
