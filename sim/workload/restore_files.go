@@ -1,14 +1,17 @@
 package workload
 
 import (
+	"errors"
 	"maps"
 	"slices"
 
 	clusternode "narad/cluster/node"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/statefile"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/wal"
 )
 
 // This file finds the messages in snapshots and in quarantined directories, so that the judge knows
@@ -35,12 +38,33 @@ func (r *restoreRun) snapshot(n *node) *snapshot {
 	for _, other := range r.nodes {
 		maps.Copy(dispatched, r.traces(other.m.Disk(), "data/topics", topicNames(r.topics())))
 	}
-	for c := range r.traces(s.disk, "data/ingress", topicNames(r.topics())) { // order-free: a set
+	for c := range r.traces(r.withoutTornTail(s.disk), "data/ingress", topicNames(r.topics())) { // order-free: a set
 		if r.judge.IsAccepted(c) && !dispatched[c] {
 			s.holds[c] = true
 		}
 	}
 	return s
+}
+
+// withoutTornTail returns a copy of d that lacks what a recovery would cut from its ingress WAL.
+// Such a record got no 202, although another node may have accepted its message.
+func (r *restoreRun) withoutTornTail(d *disk.Disk) *disk.Disk {
+	d = d.Clone()
+	dir, err := disk.FS(d).OpenRoot("data/"+statefile.WALDir, false)
+	if err != nil {
+		return d // the node has not created it yet
+	}
+	defer dir.Close()
+	plan, err := wal.PlanRecovery(dir, wal.Options{})
+	r.verify(err)
+	for _, s := range plan.Segments {
+		if s.Cut != nil {
+			file, err := dir.Open(s.File)
+			r.verify(err)
+			r.verify(errors.Join(file.Truncate(s.Cut.Offset), file.Close()))
+		}
+	}
+	return d
 }
 
 // noteLost tells the judge of the messages that were lost with volumes that have been replaced.
