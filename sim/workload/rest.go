@@ -2,6 +2,7 @@ package workload
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"narad/sim/check"
@@ -91,7 +92,15 @@ func stepsAtRest(r *run) float64 {
 	return ticks + 80
 }
 
-func (r *run) awaitForgotten() { r.awaitEach((*node).remembered) }
+// awaitForgotten waits until the nodes have nothing left in memory. A message that nobody was
+// promised, such as a possible duplicate, can fall due after the drain, and needs another.
+func (r *run) awaitForgotten() {
+	hasKeys := func(n *node) bool { return n.engine != nil && strings.Contains(n.remembered(), "ledger.") }
+	if !r.followed() && slices.ContainsFunc(r.nodes, hasKeys) && r.unfinished() != "" {
+		r.drainUntil(r.unfinished)
+	}
+	r.awaitEach((*node).remembered)
+}
 
 // awaitEach waits until pending has returned "" for each running node, or else fails the run.
 func (r *run) awaitEach(pending func(*node) string) {
