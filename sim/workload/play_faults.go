@@ -98,6 +98,7 @@ func (p *player) hook(n *node) {
 		}
 	}
 	n.m.OnCrash = func(kind sim.CrashKind, lost disk.Report) {
+		n.m.Disarm() // a second crash that was aimed at this call must not strike the next process
 		n.crashed(kind, lost)
 		if res := p.tearing[n]; res != nil && lost.TornWrites > 0 {
 			res.Missed = ""
