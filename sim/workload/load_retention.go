@@ -237,5 +237,11 @@ func (r *run) sleep(d time.Duration) {
 // drainLimit returns the drain timeout for this many messages, all of which may need redelivery
 // after a crash. Runs with retention get longer, because their leases are longer.
 func (r *run) drainLimit(messages int) time.Duration {
-	return drainLimit + 2*r.plan.Retention + time.Duration(messages)*drainPerMessage
+	leases := 2 * r.plan.Retention
+	for _, spec := range r.plan.Topics {
+		if r.plan.Retention > 0 { // an edit or a consume may double the visibility timeout
+			leases = max(leases, 2*spec.Visibility)
+		}
+	}
+	return drainLimit + leases + time.Duration(messages)*drainPerMessage
 }
