@@ -206,7 +206,7 @@ func TestUpkeepViolations(t *testing.T) {
 		}},
 		// WAL-27
 		"a commit that failed once waits too long": {"INV-41", func(w *sim.World, n *Node, see see) {
-			see(found, event.Opened{}, dispatch.DispatchFailed{Key: key}, dispatch.Stored{Key: key}, dispatch.DispatchFailed{Key: key})
+			see(found, event.Opened{}, dispatch.DispatchFailed{Key: key}, dispatch.Dispatched{Key: key, Seq: 1}, dispatch.DispatchFailed{Key: key})
 			w.Env().Sleep(60 * time.Millisecond)
 			n.Quiet(w.Now())
 		}},
