@@ -1,6 +1,7 @@
 package metaraft
 
 import (
+	"errors"
 	"os"
 	"testing"
 	"time"
@@ -114,6 +115,13 @@ func TestOlderCopyWaitsForTheRealOne(t *testing.T) {
 		uncover := c.backUp(2)
 		c.create(0, "jobs")
 		c.agree("jobs")
+		c.await(func() error { // the node's response may still be on its way
+			node := c.store(2).current()
+			if c.store(0).current().contacts.get(node.id).seen.Index < node.raft.LastIndex() {
+				return errors.New("the leader does not know how far the node has come")
+			}
+			return nil
+		})
 		mount := c.unmount(2)
 		uncover()
 		c.start(2)
