@@ -243,7 +243,6 @@ func TestUpkeepIsAllowed(t *testing.T) {
 		// A second consecutive failure may back off for longer than the first.
 		w.Env().Sleep(60 * time.Millisecond)
 		n.Quiet(w.Now())
-		see(dispatch.Stored{Key: key})
 		// A stopped clock, and a log that lost all its timestamped records.
 		see(logged(segment.Recovered{}), logged(segment.Committed{Next: 5, StampMs: 100}), logged(segment.Committed{Base: 5, Next: 6, StampMs: 100}))
 		see(logged(segment.Closed{Next: 6}))

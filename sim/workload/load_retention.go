@@ -238,9 +238,9 @@ func (r *run) sleep(d time.Duration) {
 // after a crash. Runs with retention get longer, because their leases are longer.
 func (r *run) drainLimit(messages int) time.Duration {
 	leases := 2 * r.plan.Retention
-	for _, spec := range r.plan.Topics {
-		if r.plan.Retention > 0 { // an edit or a consume may double the visibility timeout
-			leases = max(leases, 2*spec.Visibility)
+	if r.plan.Retention > 0 {
+		for _, spec := range r.plan.Topics {
+			leases = max(leases, 2*spec.Visibility) // an edit or a consume may double it
 		}
 	}
 	return drainLimit + leases + time.Duration(messages)*drainPerMessage

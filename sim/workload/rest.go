@@ -95,7 +95,9 @@ func stepsAtRest(r *run) float64 {
 // awaitForgotten waits until the nodes have nothing left in memory. A message that nobody was
 // promised, such as a possible duplicate, can fall due after the drain, and needs another.
 func (r *run) awaitForgotten() {
-	hasKeys := func(n *node) bool { return n.engine != nil && strings.Contains(n.remembered(), "ledger.") }
+	hasKeys := func(n *node) bool {
+		return n.engine != nil && strings.Contains(n.remembered(), "ledger.")
+	}
 	if !r.followed() && slices.ContainsFunc(r.nodes, hasKeys) && r.unfinished() != "" {
 		r.drainUntil(r.unfinished)
 	}

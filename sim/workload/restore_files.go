@@ -38,7 +38,8 @@ func (r *restoreRun) snapshot(n *node) *snapshot {
 	for _, other := range r.nodes {
 		maps.Copy(dispatched, r.traces(other.m.Disk(), "data/topics", topicNames(r.topics())))
 	}
-	for c := range r.traces(r.withoutTornTail(s.disk), "data/ingress", topicNames(r.topics())) { // order-free: a set
+	logged := r.traces(r.withoutTornTail(s.disk), "data/ingress", topicNames(r.topics()))
+	for c := range logged { // order-free: a set
 		if r.judge.IsAccepted(c) && !dispatched[c] {
 			s.holds[c] = true
 		}
