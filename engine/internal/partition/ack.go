@@ -12,10 +12,17 @@ import (
 )
 
 // Apply applies a valid action to a lease. The change is in memory when it returns; durability.go
-// says how it reaches the disk. In a cluster Apply does not block.
+// says how it reaches the disk.
+//
+// In a cluster Apply does not block, and neither does the report of a delivery. A node reports the
+// messages of a response in turn, so one that waited for the disk would let the others expire.
 func (p *Partition) Apply(h inflight.Handle, a private.Action) private.Result {
 	if result := p.apply(h, a); result.Err != errLedgerClosed {
 		return result
+	}
+	if p.shared.opts.Cluster != nil || a.Op == private.OpConfirm || a.Op == private.OpKeep {
+		p.shared.trackers.want(p)
+		return private.Result{Err: errLedgerClosed}
 	}
 	if err := p.resumeLeases(); err != nil {
 		return private.Result{Err: err}

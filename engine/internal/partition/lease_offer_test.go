@@ -37,6 +37,7 @@ func TestOfferIsShortUntilItIsReported(t *testing.T) {
 				start := l.w.Now()
 				l.close()
 				l.mustBoot()
+				l.stats() // loads the leases
 				for _, op := range c.ops {
 					l.apply(d, private.Action{Op: op})
 				}
@@ -81,9 +82,29 @@ func TestLateConfirmationMakesNoFailure(t *testing.T) {
 		d := l.offer()
 		l.close()
 		l.mustBoot()
+		l.stats() // loads the leases
 		l.apply(d, private.Action{Op: private.OpConfirm})
 		require.Equal(t, 1, l.consumeAfter(l.w.Now(), time.Minute-100*time.Millisecond).DeliveryCount)
 	})
+}
+
+// RTY-08: the report for a purged topic reaches its successor, which has yet to open its ledger.
+// The reports for the other topics of that response must not wait for this.
+func TestReportDoesNotWaitForTheDisk(t *testing.T) {
+	for _, op := range []private.AckOp{private.OpConfirm, private.OpKeep} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			d := l.offer()
+			l.call(func(e *core) {
+				_, err := e.PurgeTopic("t")
+				require.NoError(t, err)
+				start := l.w.Now()
+				require.Error(t, e.Apply("t", d.Handle, private.Action{Op: op}))
+				require.Equal(t, start, l.w.Now())
+			})
+		})
+	}
 }
 
 // RTY-17

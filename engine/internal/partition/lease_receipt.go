@@ -233,15 +233,8 @@ func (p *Partition) noteNoLeases(arrival uint8) {
 }
 
 // resumeLeases loads the stored leases after a call has returned errLedgerClosed. It returns nil if
-// the call can be repeated at once. In a cluster the call may come from a handler that must not
-// wait for the disk, so there it only starts the loading, and returns an error that asks for a
-// retry.
+// the call can be repeated.
 func (p *Partition) resumeLeases() error {
-	sh := p.shared
-	if sh.opts.Cluster != nil {
-		sh.trackers.want(p)
-		return errLedgerClosed
-	}
 	_, _, err := p.openTracker()
 	switch {
 	case errors.Is(err, ErrRetired), errors.Is(err, private.ErrNotPlaced): // no files, so no leases
