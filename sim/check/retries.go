@@ -129,10 +129,8 @@ type terms struct {
 	offset      int64
 	// viaClosing is set if via had stopped accepting requests when the consumer got the message.
 	viaClosing bool
-	// behindRemoval is true while its report waits behind that for a topic which is being removed.
-	behindRemoval *bool
-	extension     time.Duration // the length that an extension has set, if any
-	action        private.Action
+	extension  time.Duration // the length that an extension has set, if any
+	action     private.Action
 	// expired is set if an earlier lease of the message has certainly expired, so that the owner
 	// must isolate its last delivery: send it in a response of its own. mayHaveExpired is set if
 	// the owner may.
@@ -168,22 +166,14 @@ func (n *Node) PassesOn() (returned func()) {
 }
 
 // Sent records that such a task has sent messages to their consumer.
-// Call reported once the node has told the owners, or has begun to.
-func (n *Node) Sent(ds []*engine.Delivery) (reported func()) {
-	isReporting, hasRemoved := true, false
+func (n *Node) Sent(ds []*engine.Delivery) {
 	for _, d := range ds {
 		if t := n.Messages.terms[d.Handle.Nonce]; t != nil {
 			t.received = env.Instant(n.now())
 			t.via = n
 			t.viaClosing = n.closing
-			if hasRemoved {
-				t.behindRemoval = &isReporting
-			}
 		}
-		p := n.parts[engine.Key{Topic: d.Topic, Partition: d.Partition}]
-		hasRemoved = hasRemoved || p != nil && (p.gone || p.succeeds)
 	}
-	return func() { isReporting = false }
 }
 
 // Redriving records that a node is about to produce a dead letter of topic from to its source.

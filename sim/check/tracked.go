@@ -432,8 +432,6 @@ func (ck *trackedChecker) checkUncounted(p *partition, offset int64, t *terms, e
 		cause = ownerStopping
 	case p.gone: // the report names a topic that no longer exists
 		cause = topicRemoved
-	case t.behindRemoval != nil && *t.behindRemoval:
-		cause = topicRemoved
 	case ck.cluster == nil:
 	case t.via != ck.Node:
 		cause = ck.cluster.CauseOrLag(t.received, ck.Node, t.via)

@@ -321,7 +321,7 @@ func (q *consumeCall) abandon(eng *engine.Internals) {
 func (q *consumeCall) confirm(eng *engine.Internals) {
 	n := q.node
 	if !n.blackBox {
-		defer n.check.Sent(q.deliveries)()
+		n.check.Sent(q.deliveries)
 	}
 	if n.member != nil {
 		n.member.Confirm(q.deliveries)
