@@ -267,13 +267,13 @@ func (n *Node) Groups() (all []GroupStatus) {
 	return all
 }
 
-// CommitIndex returns the last entry of a group, counting from 1, that this node knows to be
-// committed. It is 0 if the node has no running replica of that group.
-func (n *Node) CommitIndex(group int) uint64 {
+// ReplicaStatus describes this node's replica of a group, whose number counts from 1. The result is
+// zero while the node runs no groups.
+func (n *Node) ReplicaStatus(number int) group.Status {
 	if n.SingleNode() || !n.groups.running.Load() {
-		return 0
+		return group.Status{}
 	}
-	return n.groups.raft.Status(group - 1).Commit
+	return n.groups.raft.Status(number - 1)
 }
 
 func (g *groups) status(wanted *metastore.Group) GroupStatus {

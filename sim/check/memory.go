@@ -26,8 +26,7 @@ var lastingMaps = []string{
 	"move.leftovers.topics", "topicdir.Tree.lists", "topicdir.list.Partitions",
 	"committer.schedule.suspect", "topicdir.Tree.quarantinedNames", "topicdir.Tree.unidentified",
 	"entry.Witness.Extents",
-	// By topic with a quarantined copy, until an operator removes that.
-	"move.leftovers.open",
+	openLeftovers,
 	// By message or run file. A message can arrive late, or return because its ack was lost.
 	"ledger.Ledger.errors", "ledger.Ledger.leases", "ledger.Ledger.open", "ledger.State.Errors",
 	"ledger.State.Leases", "partition.replica.fetched",
@@ -111,14 +110,21 @@ func (s *search) visit(v reflect.Value) {
 	}
 }
 
+// openLeftovers keeps a topic that has a quarantined copy until an operator removes that copy.
+const openLeftovers = "move.leftovers.open"
+
 func (s *search) visitMap(v reflect.Value) {
 	if v.Len() == 0 {
 		return
 	}
-	if name := s.fields[len(s.fields)-1]; !slices.Contains(lastingMaps, name) {
+	name := s.fields[len(s.fields)-1]
+	if !slices.Contains(lastingMaps, name) {
 		s.found = append(s.found, "entries in "+name)
 	}
 	for entry := v.MapRange(); entry.Next(); { // order-free: the findings are sorted
+		if name == openLeftovers && entry.Value().Elem().FieldByName("quarantined").Len() == 0 {
+			s.found = append(s.found, "a topic without a quarantined copy in "+name)
+		}
 		s.visit(entry.Key())
 		s.visit(entry.Value())
 	}

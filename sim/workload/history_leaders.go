@@ -1,13 +1,15 @@
 package workload
 
 import (
-	"narad/cluster/group"
-	"narad/engine"
-	"narad/sim/history"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"narad/cluster/group"
+	"narad/engine"
+	"narad/sim/history"
 )
 
 // This file records the changes of a replicated partition's leader in the history: as a move, which
@@ -129,7 +131,7 @@ func (n *node) recordLeaderChange(group int) int {
 func (n *node) recordFailover(group int) int {
 	h := n.history
 	start := h.blockedSince(n)
-	var blocked []time.Duration // since when each follower has been unable to store anything
+	blocked := map[string]time.Duration{} // since when each follower could store nothing
 	// A flaky link counts only from the time at which n had a good link to no follower.
 	anyFlaky, allOutOfTouch := h.now(), time.Duration(0)
 	for _, replica := range h.replicasOf(group, n) {
@@ -141,12 +143,11 @@ func (n *node) recordFailover(group int) int {
 			if !replica.inService() {
 				since = h.unreachableSince(replica)
 			}
-			blocked = append(blocked, since)
+			blocked[replica.name] = since
 		}
 	}
-	slices.Sort(blocked)
 	if len(blocked) > 0 {
-		start = min(start, blocked[len(blocked)-1])
+		start = min(start, slices.Max(slices.Sorted(maps.Values(blocked))))
 	}
 	start = min(start, max(anyFlaky, allOutOfTouch))
 	i := h.add(history.Failover, n.name, 0, h.partitionsOf(group))
@@ -156,23 +157,33 @@ func (n *node) recordFailover(group int) int {
 	if w := n.commits[group]; w != nil && w.overdueAt > 0 {
 		f.Start, f.End = min(f.Start, w.stuckSince), w.overdueAt-1
 	}
-	if len(blocked) > 2 && blocked[1] < f.Start {
-		n.extendIfStuck(i, group, blocked[1])
+	if len(blocked) > 2 {
+		n.extendIfStuck(i, group, blocked)
 	}
 	return i
 }
 
 // extendIfStuck handles a failover while a replica is being replaced. Its successor may not vote
-// yet, so two blocked followers can be enough to stop the leader. The failover begins with them if
-// the leader has in fact committed nothing since it took an ack.
-func (n *node) extendIfStuck(fault, group int, blockedSince time.Duration) {
+// yet, so two blocked voters can be enough to stop the leader. The failover begins with them if the
+// leader has in fact committed nothing since it took an ack.
+func (n *node) extendIfStuck(fault, group int, blocked map[string]time.Duration) {
 	w, member := n.commits[group], n.member
 	if w == nil || w.stuckSince == 0 || member == nil {
 		return
 	}
+	seats := n.history.metadata().Group(group + 1).Holders()
 	n.run.w.Go("recorder", func() { // the group emits its events with its lock held
-		if f := &n.history.Faults[fault]; member.CommitIndex(group+1) == w.index {
-			f.Start = min(f.Start, max(blockedSince, w.stuckSince))
+		status := member.ReplicaStatus(group + 1)
+		var voters []time.Duration // since when each has been blocked
+		for _, seat := range seats {
+			since, follows := blocked[seat.Member]
+			if follows && slices.Contains(status.Electorate, seat.ID) {
+				voters = append(voters, since)
+			}
+		}
+		slices.Sort(voters)
+		if f := &n.history.Faults[fault]; len(voters) >= 2 && status.Commit == w.index {
+			f.Start = min(f.Start, max(voters[1], w.stuckSince))
 		}
 	})
 }
@@ -196,7 +207,7 @@ func (h *recorder) watchCommits(topic string, partition int32) (acked func()) {
 	if n == nil || n.commits[group] == nil {
 		return func() {}
 	}
-	w, index := n.commits[group], n.member.CommitIndex(group+1)
+	w, index := n.commits[group], n.member.ReplicaStatus(group+1).Commit
 	return func() {
 		switch {
 		case h.onlyLeader(group) != n || index < w.index:
