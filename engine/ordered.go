@@ -62,14 +62,20 @@ func (e *core) WaitingKeys(topic string, index int32) []private.WaitingKey {
 	return describeKeys(e, topic, index, (*partition.Partition).WaitingKeys)
 }
 
-func describeKeys[T any](e *core, topic string, index int32, describe func(*partition.Partition) []T) []T {
+// Startable is like Blockers, for the most waiting messages that their keys would let start. It
+// returns nil unless the topic is ordered, or limits its keys.
+func (e *core) Startable(topic string, index int32) *int64 {
+	return describeKeys(e, topic, index, (*partition.Partition).Startable)
+}
+
+func describeKeys[T any](e *core, topic string, index int32, describe func(*partition.Partition) T) (none T) {
 	if !e.gate.Enter() {
-		return nil
+		return none
 	}
 	defer e.gate.Leave()
 	t, err := e.topic(topic)
 	if err != nil || index < 0 || int(index) >= len(t.Partitions()) {
-		return nil
+		return none
 	}
 	return describe(t.Partitions()[index])
 }

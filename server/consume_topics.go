@@ -28,6 +28,7 @@ type topicsCall struct {
 	x         *exchange
 	request   broker.TopicsRequest
 	describe  bool     // the summary has all topics
+	held      []string // see [broker.Call.NoteHeld]
 	delivered []string // the topics of the messages in the response
 }
 
@@ -45,6 +46,7 @@ func (s *Server) consumeTopics(x *exchange) error {
 		return err
 	}
 	x.call.ReleaseMemory() // nothing refers to the body any longer
+	x.call.NoteHeld(c.held)
 
 	x.framed = slices.ContainsFunc(x.r.Header["Accept"], frames.Named)
 	c.Encoder = x.encoder(&consumeArgs{max: c.request.Max})
@@ -91,11 +93,19 @@ var errTopicsSyntax = badRequest(`request body must be JSON of the form {"topics
 func (c *topicsCall) parseBody(body []byte) error {
 	p := &batchParser{b: body}
 	err := p.body(func(name []byte) error {
-		if string(name) != "topics" {
-			return unknownField(name)
+		switch string(name) {
+		case "topics":
+			c.request.Sources = nil // the last duplicate of a field wins
+			return p.array(broker.MaxReceiveTopics, func() error { return c.parseSource(p) })
+		case "held":
+			c.held = nil
+			return p.array(broker.MaxReceiveTopics, func() error {
+				topic, err := p.text()
+				c.held = append(c.held, topic)
+				return err
+			})
 		}
-		c.request.Sources = nil // the last duplicate of a field wins
-		return p.array(broker.MaxReceiveTopics, func() error { return c.parseSource(p) })
+		return unknownField(name)
 	})
 	if err != nil {
 		return p.locate(err, errTopicsSyntax)

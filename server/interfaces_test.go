@@ -255,6 +255,15 @@ func TestObserver(t *testing.T) {
 	})
 }
 
+func TestHeldTopicCountsAsPolled(t *testing.T) {
+	o := &recorder{}
+	s := newServed(t, settings{Observer: o})
+	require.Equal(t, 201, s.do("POST", "/v1/topics", []byte(`{"name":"t"}`), asClient).status)
+	require.Equal(t, 200, s.do("POST", "/v1/consume", []byte(`{"held":["t","absent"]}`), asClient).status)
+	require.Equal(t, 400, s.do("POST", "/v1/consume", []byte(`{"held":[1]}`), asClient).status)
+	o.with(func() { require.Equal(t, []string{"t no_wait"}, o.waited) })
+}
+
 func TestSchemasAreConsulted(t *testing.T) {
 	o := &recorder{}
 	n := newNode(t, settings{Observer: o})

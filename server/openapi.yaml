@@ -442,7 +442,9 @@ paths:
       summary: Count a topic's backlog
       description: >-
         Sums the messages of all partitions, on whichever nodes they are, for an autoscaler. It needs
-        any grant on the topic. 503 if a partition is unavailable.
+        any grant on the topic. 503 if a partition is unavailable, unless partial is true.
+      parameters:
+        - {name: partial, in: query, schema: {type: boolean, default: false}, description: "If true, the counts leave out the partitions that are unavailable."}
       responses:
         "200":
           description: The counts.
@@ -1189,6 +1191,7 @@ components:
       type: object
       properties:
         topics: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Source"}}
+        held: {type: array, maxItems: 256, items: {type: string}, description: "Topics that the worker serves, but holds back for now. Each counts as polled, and so as having a consumer for 10 s."}
     Source:
       type: object
       required: [topic]
@@ -1303,12 +1306,14 @@ components:
 
     TopicBacklog:
       type: object
-      required: [backlog_messages, waiting_messages, leased_messages, delayed_messages]
+      required: [runnable_messages, backlog_messages, waiting_messages, leased_messages, delayed_messages]
       properties:
-        backlog_messages: {type: integer, format: int64, description: "The waiting and the leased messages together. Scale workers on this."}
+        runnable_messages: {type: integer, format: int64, description: "The jobs that could run now: the leased ones, and the waiting ones that no limit or key holds back. A rate counts with a second's worth of starts. 0 in a paused topic. Scale workers on this."}
+        backlog_messages: {type: integer, format: int64, description: The waiting and the leased messages together.}
         waiting_messages: {type: integer, format: int64, description: "Messages that are due and not leased, even if a pause, a limit or their key holds them back."}
         leased_messages: {type: integer, format: int64, description: Messages that workers have now.}
         delayed_messages: {type: integer, format: int64, description: Messages that wait for a delay or a backoff to end.}
+        unavailable_partitions: {type: integer, description: "How many partitions the counts leave out, if any."}
     TopicSettings: # generated from internal/metastore/settings.go by "make reference"
       type: object
       properties:

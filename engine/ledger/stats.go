@@ -3,6 +3,7 @@ package ledger
 import (
 	"math"
 	"slices"
+	"time"
 )
 
 // Stats counts a partition's open messages, except for the leased ones.
@@ -52,4 +53,25 @@ func (l *Ledger) Stats(hw int64) Stats {
 		count(int64(len(entries)), failed, entries[0].DueMs, entries[len(entries)-1].DueMs)
 	}
 	return s
+}
+
+// Startable returns how many waiting messages their keys would let start at once: in an ordered
+// ledger the first of each key, and in a fair one as many as each key's limits allow. A key's rate
+// counts for a second. The keys of unread records are not known, so those count as one message, and
+// only if there is no other; a consumer that asks for it makes the intake read on. hw is the log's
+// high watermark. It takes time linear in the number of lines.
+func (l *Ledger) Startable(hw int64) int64 {
+	n := int64(len(l.ready))
+	for _, ln := range l.lines.byKey { // order-free: a sum
+		allowed := l.lines.places(ln)
+		if rate := l.lines.rateOf(ln); rate.IsSet() {
+			perSecond := int(time.Second.Round(rate.Interval) / rate.Interval)
+			allowed = min(allowed, max(ln.pacer.Tokens(rate, l.lines.now), perSecond))
+		}
+		n += min(int64(len(ln.due))+ln.inRuns, int64(allowed))
+	}
+	if n == 0 && l.scheduler.hasUnread(hw) && l.AtLimit(hw) == "" {
+		return 1
+	}
+	return n
 }

@@ -97,3 +97,18 @@ func (c *Call) admitSources(r *TopicsRequest) {
 		}
 	}
 }
+
+// NoteHeld counts a poll of each topic whose consumer is there, but takes nothing for the time
+// being. The topic's verdict then does not say that it has none. It ignores the topics that do not
+// exist, or that the user may not consume from.
+func (c *Call) NoteHeld(topics []string) {
+	if c.b.opts.Observer == nil {
+		return
+	}
+	for _, topic := range topics {
+		state := c.b.state()
+		if _, exists := state.Topic(topic); exists && c.mayIn(state, auth.Consume, topic) {
+			c.b.opts.Observer.Waited(topic, WaitNone, 0)
+		}
+	}
+}

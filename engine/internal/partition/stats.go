@@ -354,3 +354,17 @@ func (p *Partition) OldestReturned() (offset int64, age time.Duration, found boo
 	}
 	return 0, 0, false
 }
+
+// Startable is [ledger.Ledger.Startable], or nil if keys hold nothing back in this topic. It opens
+// nothing, so while the ledger is closed all records count as unread.
+func (p *Partition) Startable() *int64 {
+	if t := p.topic.Settings(); !t.Ordered && t.KeyConcurrency == 0 && !t.KeyRate.IsSet() {
+		return nil
+	}
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if t := p.queue.tracker; t != nil && p.queue.holder == p {
+		return new(t.ledger.Startable(p.highWatermark()))
+	}
+	return new(int64(1))
+}
