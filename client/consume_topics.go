@@ -27,6 +27,7 @@ type source struct {
 // topicsRequest leases messages of some topics.
 type topicsRequest struct {
 	sources []source
+	held    []string // topics that the consumer serves, but wants nothing of now
 
 	max                 int
 	wait, visibility    time.Duration
@@ -63,6 +64,15 @@ func (r topicsRequest) encode() []byte {
 			body = strconv.AppendInt(append(body, `,"max":`...), int64(s.max), 10)
 		}
 		body = append(body, '}')
+	}
+	if len(r.held) > 0 {
+		body = append(body, `],"held":[`...)
+	}
+	for i, topic := range r.held {
+		if i > 0 {
+			body = append(body, ',')
+		}
+		body = appendQuoted(body, topic)
 	}
 	return append(body, "]}"...)
 }

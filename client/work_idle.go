@@ -2,6 +2,7 @@ package client
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 )
@@ -69,16 +70,27 @@ func (w *work) passesProbe() bool {
 }
 
 // leaseTimer returns a channel that fires when Work may lease again, or nil if it may do so now. It
-// also reports whether Work stands by; the other cause of a wait is the gap that a slowdown leaves
-// between two starts.
+// also reports whether Work stands by; the other cause of a wait is that each topic has its own.
 func (w *work) leaseTimer() (ready <-chan time.Time, standsBy bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	if left := max(w.standby.until.Sub(now), w.gapLeftLocked(now)); left > 0 {
+	if left := max(w.standby.until.Sub(now), w.waitLeftLocked(now)); left > 0 {
 		return time.After(left), now.Before(w.standby.until)
 	}
 	return nil, false
+}
+
+// waitLeftLocked returns how long it is until any topic may be asked for a job, which may be
+// negative. A place that becomes free wakes dispatch earlier.
+func (w *work) waitLeftLocked(now time.Time) time.Duration {
+	left := time.Duration(math.MaxInt64)
+	for i := 0; i < len(w.topics) && left > 0; i++ {
+		if t := w.topics[i]; t.places.free() > 0 {
+			left = min(left, t.waitLeft(now))
+		}
+	}
+	return left
 }
 
 // findsIdle reports whether a fetch that has just succeeded shows the topics to be idle. To spare
@@ -91,7 +103,7 @@ func (w *work) findsIdle(f *fetch) bool {
 	idleFor := time.Since(w.activeAt)
 	w.mu.Unlock()
 	hasLeftOut := f.sources != nil && len(f.sources) < len(w.topics)
-	return !hasLeftOut && idleFor >= w.opts.IdleTimeout && !slices.ContainsFunc(w.topics, w.isHeldBack)
+	return !hasLeftOut && idleFor >= w.opts.IdleTimeout && !slices.ContainsFunc(w.topics, w.waitsForLimit)
 }
 
 // hasIdledOut reports whether WorkOptions.IdleTimeout has passed, given a fetch that has succeeded.
@@ -109,9 +121,9 @@ func (w *work) hasIdledOut(f *fetch) bool {
 	return idle && time.Since(w.activeAt) >= w.opts.IdleTimeout
 }
 
-// isHeldBack reports whether a topic has a limit and due messages, so that an empty fetch does
+// waitsForLimit reports whether a topic has a limit and due messages, so that an empty fetch does
 // not show it to be idle.
-func (w *work) isHeldBack(topic *workTopic) bool {
+func (w *work) waitsForLimit(topic *workTopic) bool {
 	w.mu.Lock()
 	isRejected := topic.isRejected
 	w.mu.Unlock()

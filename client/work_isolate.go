@@ -38,12 +38,15 @@ func (w *work) isolate(j *job) {
 func (w *work) startIsolated(j *job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.running) >= w.opts.Workers || w.leasing.ended() {
+	t := j.batch.topic
+	hasRoom := len(w.running) < w.opts.Workers && !t.places.isFull()
+	if !hasRoom || time.Now().Before(t.heldUntil) || w.leasing.ended() {
 		j.release()
 		w.backoff = time.After(w.opts.Wait) // with a prefetch, it would be fetched again at once
 		return
 	}
 	w.running[j] = struct{}{}
+	t.places.taken++
 	go j.run()
 }
 

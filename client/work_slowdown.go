@@ -142,15 +142,3 @@ func (w *work) countSlowedLocked(now time.Time) int {
 	w.slowed = slices.DeleteFunc(w.slowed, func(t *workTopic) bool { return !t.slowdown.isActive(now) })
 	return len(w.slowed)
 }
-
-// gapLeftLocked returns how long it is until any topic may start a job, which may be negative.
-func (w *work) gapLeftLocked(now time.Time) time.Duration {
-	if w.countSlowedLocked(now) < len(w.topics) {
-		return 0
-	}
-	left := maxSlowdownGap
-	for _, t := range w.slowed {
-		left = min(left, t.slowdown.gapLeft(now))
-	}
-	return left
-}

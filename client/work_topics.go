@@ -18,6 +18,15 @@ type WeightedTopic struct {
 	// Weight is the topic's share of the jobs that start, while the others have messages too. With
 	// weights of 5 and 1, the first topic starts five jobs for each one of the second. Default 1.
 	Weight int
+	// Max is the most workers that the topic's jobs may occupy, so that long ones leave room for
+	// the other topics. Unlike [Limits], it applies only to this call. Default: all of them.
+	Max int
+	// Timeout replaces [WorkOptions.Timeout] for the topic. If it is negative, there is none.
+	Timeout time.Duration
+	// Hold makes a handler's [Later] or [RetryAfter] apply to the whole topic, as suits a provider
+	// that throttles all of its jobs. This call then starts none of them for that time, and reports
+	// [ErrHeld]. Running jobs and the other topics go on, and so do other calls and processes.
+	Hold bool
 }
 
 // ErrPaused is wrapped by the error with which [Client.WorkTopics] reports a paused topic.
@@ -37,7 +46,7 @@ var ErrPaused = errors.New("the topic is paused")
 //
 // A topic that is missing, paused or forbidden, or that no node can serve, is passed to o.Report at
 // most once a minute, and is served as soon as it can be. WorkTopics returns an error only if all
-// of its topics are missing or forbidden. With a single topic it is the same as Work.
+// of its topics are missing or forbidden. A single topic is served as by Work.
 func (c *Client) WorkTopics(
 	ctx context.Context, topics []WeightedTopic, o WorkOptions, handle func(context.Context, *Message) error,
 ) error {
@@ -54,25 +63,34 @@ func (c *Client) WorkTopics(
 			return fmt.Errorf("client: %.40q is not the name of a topic", t.Name)
 		case t.Weight < 0:
 			return fmt.Errorf("client: the weight of topic %q is %d; it must not be negative", t.Name, t.Weight)
+		case t.Max < 0:
+			return fmt.Errorf("client: the Max of topic %q is %d; it must not be negative", t.Name, t.Max)
 		case slices.ContainsFunc(all, func(other *workTopic) bool { return other.name == t.Name }):
 			return fmt.Errorf("client: topic %q is listed twice", t.Name)
 		}
-		all = append(all, &workTopic{name: t.Name, weight: max(t.Weight, 1)})
+		all = append(all, &workTopic{
+			name: t.Name, weight: max(t.Weight, 1), timeout: t.Timeout, holds: t.Hold,
+			places: places{max: t.Max},
+		})
 	}
 	return c.work(ctx, all, o, handle)
 }
 
-// workTopic is one topic of a call to Work or WorkTopics. work.mu guards all but its name, its
-// weight and a part of its backoffs.
+// workTopic is one topic of a call to Work or WorkTopics. work.mu guards all but the first four
+// fields, which are constant, and a part of its backoffs.
 type workTopic struct {
-	name   string
-	weight int
+	name    string
+	weight  int
+	timeout time.Duration // of a handler, if positive
+	holds   bool          // WeightedTopic.Hold
 
-	backoffs backoffs
-	slowdown slowdown
-	standby  standby // only if there are several topics
-	supply   supply  // likewise
-	isQuick  bool    // its latest handler has returned within paceWindow
+	places    places
+	heldUntil time.Time
+	backoffs  backoffs
+	slowdown  slowdown
+	standby   standby // only if there are several topics
+	supply    supply  // likewise
+	isQuick   bool    // its latest handler has returned within paceWindow
 	// served is the number of messages that the topic has delivered, divided by its weight. The
 	// topic with the lowest number is next; see noteServed.
 	served float64
@@ -91,6 +109,12 @@ type workTopic struct {
 // refunded with a count of -1.
 func (t *workTopic) charge(jobs int) { t.served += float64(jobs) / float64(t.weight) }
 
+// waitLeft returns how long a slowdown, a standby or a hold keeps the topic's next job from
+// starting, which may be negative.
+func (t *workTopic) waitLeft(now time.Time) time.Duration {
+	return max(t.slowdown.gapLeft(now), t.standby.until.Sub(now), t.heldUntil.Sub(now))
+}
+
 func (w *work) hasSeveralTopics() bool { return len(w.topics) > 1 }
 
 // reportTopic passes an error to WorkOptions.Report. It names the topic if there are several.
@@ -106,7 +130,7 @@ func (w *work) reportTopic(t *workTopic, err error) {
 const quickTurn = 16
 
 // chooseSources lists the topics that f asks for, in the order in which they are due. A topic that
-// must wait, because of a slowdown or a standby, is left out. f then waits no longer than that.
+// is full is left out. So is one that must wait, and f then waits no longer than that.
 func (w *work) chooseSources(f *fetch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -127,12 +151,12 @@ func (w *work) chooseSources(f *fetch) {
 		case !t.isQuick && f.size > w.opts.Workers: // the prefetch is for the jobs of other topics
 			s.max = w.opts.Workers
 		}
-		left := max(t.slowdown.gapLeft(f.began), t.standby.until.Sub(f.began))
-		if left > 0 {
+		if left := t.waitLeft(f.began); left > 0 {
 			f.wait = min(f.wait, left)
-			continue
+		} else if t.places.free() > 0 {
+			f.claimPlacesLocked(t, &s)
+			f.sources = append(f.sources, s)
 		}
-		f.sources = append(f.sources, s)
 	}
 	f.describes = time.Since(w.permit.at) >= describeEvery
 	f.shortlist = w.shortlist(f)

@@ -144,7 +144,9 @@ func TestWorkTopicsTakesTurnsByWeight(t *testing.T) { // CON-51
 		tt.add(client.TopicSpec{Name: name}, 100)
 	}
 	tt.add(client.TopicSpec{Name: "empty"}, 0)
-	topics := []client.WeightedTopic{{"empty", 50}, {"low", 0}, {"mid", 2}, {"high", 5}}
+	topics := []client.WeightedTopic{
+		{Name: "empty", Weight: 50}, {Name: "low"}, {Name: "mid", Weight: 2}, {Name: "high", Weight: 5},
+	}
 	done := tt.work(topics, client.WorkOptions{Workers: 1, Prefetch: -1}, 80, succeed)
 	require.Equal(t, map[string]int{"low": 10, "mid": 20, "high": 50}, perTopic(done[:80]))
 	require.Empty(t, tt.reports)
@@ -272,7 +274,8 @@ func TestWorkTopicsGivesUp(t *testing.T) { // CON-51
 	require.ErrorContains(t, run(nil, client.WorkOptions{}), "needs 1 to 256 topics")
 	require.ErrorContains(t, run(named("a", "a"), client.WorkOptions{}), "listed twice")
 	require.ErrorContains(t, run(named("a", "b"), client.WorkOptions{Partition: new(0)}), "single topic")
-	require.ErrorContains(t, run([]client.WeightedTopic{{"a", -1}}, client.WorkOptions{}), "negative")
+	require.ErrorContains(t, run([]client.WeightedTopic{{Name: "a", Weight: -1}}, client.WorkOptions{}), "negative")
+	require.ErrorContains(t, run([]client.WeightedTopic{{Name: "a", Max: -1}}, client.WorkOptions{}), "negative")
 
 }
 
