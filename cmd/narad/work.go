@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -32,7 +31,12 @@ running jobs, waits out restarts of the server, and logs a line for each job to 
 
 One worker can serve several topics. They share --workers, and take turns by weight while they have
 jobs: critical=5 starts five jobs for each one of a topic with the default weight of 1. A topic that
-is missing, paused or forbidden is logged, and holds up no other.
+is missing, paused or forbidden is logged, and holds up no other. Options follow a topic after
+commas, as in reports=1,max=2,timeout=10m:
+
+    max=N             its jobs occupy at most N of the --workers
+    timeout=DURATION  replaces --timeout for its jobs; 0 is unlimited
+    hold              while one of its jobs is put off, this worker starts none of the others
 
 A command runs without a shell, and its output passes through. It reads the payload from standard
 input; a URL gets it as the body. The result decides what becomes of the job:
@@ -45,7 +49,7 @@ input; a URL gets it as the body. The result decides what becomes of the job:
                       breaks off; 502; other 503 fails, but is dead-lettered only if it ran alone
     any other         any other                  fails, and is retried
 
-The job's error is the end of standard error, or the start of the response. A retry waits for the
+The job's error is the end of standard error, or both ends of the response. A retry waits for the
 topic's backoff, or else for 1 s, doubling up to 1 min. After a 502 or such a 503, the worker sends
 HEAD requests until the application is back; only a POST is a job. Once 20 jobs in a row have not
 succeeded, it starts jobs ever more slowly, until one does or --max-slowdown has passed.
@@ -97,7 +101,7 @@ type workFlags struct {
 func (a *app) workCommand() *cobra.Command {
 	var w workFlags
 	cmd := &cobra.Command{
-		Use:   "work TOPIC[=WEIGHT]... [flags] (--url URL | -- COMMAND [ARG...])",
+		Use:   "work TOPIC[=WEIGHT][,OPTION...]... [flags] (--url URL | -- COMMAND [ARG...])",
 		Short: "Run a command or call a URL for each message",
 		Long:  workHelp,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -113,7 +117,7 @@ func (a *app) workCommand() *cobra.Command {
 			if n < 0 {
 				n = len(args)
 			}
-			topics, err := parseWeightedTopics(args[:n])
+			topics, err := parseWorkTopics(args[:n])
 			if err != nil {
 				return err
 			}
@@ -145,27 +149,6 @@ func (a *app) workCommand() *cobra.Command {
 	flagtext.ZeroIs(f, "idle-timeout", "never")
 	flagtext.EmptyIs(f, "metrics-addr", "none")
 	return cmd
-}
-
-// parseWeightedTopics parses arguments such as "mail" and "critical=5".
-func parseWeightedTopics(args []string) (topics []client.WeightedTopic, _ error) {
-	if len(args) > client.MaxWorkTopics {
-		return nil, usagef("narad work takes at most %d topics, not %d", client.MaxWorkTopics, len(args))
-	}
-	for _, arg := range args {
-		name, text, hasWeight := strings.Cut(arg, "=")
-		weight, err := strconv.Atoi(text)
-		switch {
-		case name == "" || strings.Contains(name, ","):
-			return nil, usagef("%q is not a topic; separate topics with spaces, as in: mail critical=5", arg)
-		case hasWeight && (err != nil || weight < 1):
-			return nil, usagef("the weight in %q must be a whole number of at least 1", arg)
-		case slices.ContainsFunc(topics, func(t client.WeightedTopic) bool { return t.Name == name }):
-			return nil, usagef("topic %s is listed twice; to favour it, write %[1]s=2", name)
-		}
-		topics = append(topics, client.WeightedTopic{Name: name, Weight: weight})
-	}
-	return topics, nil
 }
 
 func (w *workFlags) validate() error {

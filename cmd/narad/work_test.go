@@ -102,6 +102,15 @@ func TestWorkFailsAJobAtItsTimeout(t *testing.T) {
 	require.Contains(t, w.cli("sub dead --count 1"), `error="timed out after 100ms`)
 }
 
+func TestTopicHasItsOwnTimeoutAndTheLogNamesItsJob(t *testing.T) {
+	w := newWorkTest(t, "")
+	w.cli("topic add reports")
+	w.cli("pub reports a --id order-41 --key ann")
+	p := w.shell("reports,timeout=100ms --timeout 1h", "sleep 600")
+	w.await(p, 1, "timed out after 100ms")
+	require.Regexp(t, `"job failed" topic=reports .* key=ann id=order-41 `, p.Log())
+}
+
 func TestFailingJobDoesNotSpin(t *testing.T) {
 	for name, test := range map[string]struct{ topic, status, line string }{
 		"plain":                     {"--plain", "1", "job failed"},

@@ -25,8 +25,8 @@ const (
 	// flushGrace is how long processes that a command leaves behind may hold its stderr. One may be
 	// a filter that has yet to write the command's last lines.
 	flushGrace = 100 * time.Millisecond
-	// errorGrace is how long a failed job waits for the end of its stderr, which is copied only as
-	// fast as the worker's own is read.
+	// errorGrace is how long a failed job waits for the end of its response or its stderr. That is
+	// copied only as fast as the worker's own is read.
 	errorGrace = 5 * time.Second
 )
 

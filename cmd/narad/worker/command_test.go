@@ -100,8 +100,8 @@ func TestProcessGroupEndsWithTheJob(t *testing.T) {
 		script string
 		cause  error
 	}{
-		"ignores SIGTERM":       {`trap "" TERM; sleep 600 & echo; wait`, errTimeout},
-		"another group":         {`timeout 600 sh -c "echo; exec sleep 600" & wait`, errTimeout},
+		"ignores SIGTERM":       {`trap "" TERM; sleep 600 & echo; wait`, client.ErrTimedOut},
+		"another group":         {`timeout 600 sh -c "echo; exec sleep 600" & wait`, client.ErrTimedOut},
 		"exits with 0 for it":   {`trap "exit 0" TERM; sleep 600 & echo; wait`, context.Canceled},
 		"no time without lease": {`trap "echo still running" TERM; sleep 600 & echo; wait`, client.ErrLeaseLost},
 	} {

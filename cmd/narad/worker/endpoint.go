@@ -238,8 +238,9 @@ func isFromProxy(resp *http.Response) bool {
 
 // resultOfRefusal judges a response that is no success.
 func resultOfRefusal(resp *http.Response) result {
-	detail, _ := io.ReadAll(io.LimitReader(resp.Body, maxDetail)) // the status is enough
-	r := result{outcome: failed, text: describe(fmt.Sprint("status ", resp.StatusCode), string(detail))}
+	defer time.AfterFunc(errorGrace, func() { resp.Body.Close() }).Stop() // it may never end
+	detail := detailOfBody(resp.Body)
+	r := result{outcome: failed, text: describe(fmt.Sprint("status ", resp.StatusCode), detail)}
 	switch status := resp.StatusCode; {
 	case status == http.StatusUnprocessableEntity:
 		r.outcome = rejected

@@ -3,7 +3,6 @@ package worker
 import (
 	"bytes"
 	"io"
-	"regexp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,32 +65,3 @@ func (w *lineWriter) Write(p []byte) (int, error) {
 	}
 	return len(p), nil
 }
-
-// tailBytes has room for an error and its stack.
-const tailBytes = 8 << 10
-
-// stackFrame matches the lines that Node, Java, .NET and Ruby print after an error's message.
-var stackFrame = regexp.MustCompile(`(?m)^[ \t]+(at|from) .*\n`)
-
-// tail keeps the end of what was written to it. It is safe for concurrent use.
-type tail struct {
-	mu   sync.Mutex
-	last []byte
-}
-
-func (t *tail) Write(p []byte) (int, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.last = append(t.last, p...)
-	t.last = t.last[:copy(t.last, lastBytes(t.last, tailBytes))]
-	return len(p), nil
-}
-
-// String returns the last maxDetail bytes, without stack frames.
-func (t *tail) String() string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return string(lastBytes(bytes.TrimSpace(stackFrame.ReplaceAll(t.last, nil)), maxDetail))
-}
-
-func lastBytes(b []byte, n int) []byte { return b[max(len(b)-n, 0):] }

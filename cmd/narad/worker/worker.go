@@ -17,7 +17,6 @@ package worker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"slices"
@@ -38,8 +37,7 @@ type Handler interface {
 
 // Options configures [Run].
 type Options struct {
-	client.WorkOptions               // Run sets Probe, Report and Monitor
-	Timeout            time.Duration // after which a job fails; zero means never
+	client.WorkOptions // Run sets Probe, Report and Monitor
 	Log                *slog.Logger
 	// Metrics, if not nil, is where Run serves health checks and metrics. Run closes it.
 	Metrics net.Listener
@@ -71,10 +69,7 @@ type result struct {
 // defaultDelay is how long a job is put off if its handler names no time.
 const defaultDelay = 10 * time.Second
 
-var (
-	errTimeout      = errors.New("timed out")
-	errOutputClosed = errors.New("standard output is closed")
-)
+var errOutputClosed = errors.New("standard output is closed")
 
 // worker holds the state of one call to Run.
 type worker struct {
@@ -159,16 +154,28 @@ func mayHideJobs(ctx context.Context, c *client.Client, topic string, isOneOfSev
 	return ctx.Err() == nil && (err != nil || t.Partial)
 }
 
+// maxLoggedKey is how many bytes of a job's key the log has.
+const maxLoggedKey = 128
+
+// logOf returns a log whose lines name a job.
+func (w *worker) logOf(m *client.Message) *slog.Logger {
+	var attrs []any
+	if w.hasSeveralTopics {
+		attrs = append(attrs, "topic", m.Topic)
+	}
+	attrs = append(attrs, "partition", m.Partition, "offset", m.Offset)
+	if len(m.Key) > 0 {
+		attrs = append(attrs, "key", string(m.Key[:min(len(m.Key), maxLoggedKey)]))
+	}
+	if m.DeliveryCount > 0 {
+		attrs = append(attrs, "id", m.ID, "delivery", m.DeliveryCount)
+	}
+	return w.Log.With(attrs...)
+}
+
 // handle is Work's handler.
 func (w *worker) handle(ctx context.Context, m *client.Message) error {
-	log := w.Log
-	if w.hasSeveralTopics {
-		log = log.With("topic", m.Topic)
-	}
-	log = log.With("partition", m.Partition, "offset", m.Offset)
-	if m.DeliveryCount > 0 {
-		log = log.With("id", m.ID, "delivery", m.DeliveryCount)
-	}
+	log := w.logOf(m)
 	began := time.Now()
 	w.metrics.begin(m, began)
 	stopLogging := logWhileRunning(log, began)
@@ -234,16 +241,11 @@ const signalSkew = 200 * time.Millisecond
 // run calls the handler, and decides whether the job is to blame if it was cut short. The outcome
 // is not terminated, cutOff or outputClosed.
 func (w *worker) run(ctx context.Context, m *client.Message) result {
-	if w.Timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, w.Timeout, errTimeout)
-		defer cancel()
-	}
 	r := w.handler.handle(ctx, m)
 
 	switch cause := context.Cause(ctx); {
-	case r.outcome == interrupted && cause == errTimeout:
-		return result{outcome: failed, text: describe(fmt.Sprint("timed out after ", w.Timeout), r.text)}
+	case r.outcome == interrupted && errors.Is(cause, client.ErrTimedOut):
+		return result{outcome: failed, text: describe(cause.Error(), r.text)}
 	case r.outcome == interrupted && errors.Is(cause, client.ErrLeaseLost):
 		r.text = "its lease was lost"
 	case r.outcome == interrupted:
@@ -280,6 +282,8 @@ func (w *worker) report(err error) {
 		w.Log.Warn("the handler is not ready, so jobs wait", "error", err)
 	case errors.Is(err, client.ErrSlowdown):
 		w.Log.Error("no job succeeds, so the worker slows down; check the handler", "error", err)
+	case errors.Is(err, client.ErrHeld):
+		w.Log.Info("topic held back", "reason", err)
 	case isJobError:
 	case errors.Is(err, client.ErrReject):
 		w.Log.Warn("rejected job kept", "error", err)
@@ -296,16 +300,3 @@ type jobError struct {
 
 func (e jobError) Error() string { return e.text }
 func (e jobError) Unwrap() error { return e.verdict }
-
-// maxDetail is how many bytes of a handler's own words go into a job's error. The server keeps 256,
-// and the rest is for the status.
-const maxDetail = 220
-
-// describe joins a status and the handler's own words, if any, in one line.
-func describe(status, detail string) string {
-	words := strings.Fields(strings.ToValidUTF8(detail, ""))
-	if len(words) == 0 {
-		return status
-	}
-	return status + ": " + strings.Join(words, " ")
-}
