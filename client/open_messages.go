@@ -43,6 +43,8 @@ type OpenMessage struct {
 	// LastError is the text of its last failure. An expired lease has none, and a partition with
 	// thousands of failed messages may not keep all.
 	LastError string
+	// NoCopies means that the topic's children skip it, because it was redriven or restored.
+	NoCopies bool
 }
 
 // wireOpenMessage is an open message in the HTTP API's format.
@@ -58,6 +60,7 @@ type wireOpenMessage struct {
 	PayloadBytes  int    `json:"payload_bytes"`
 	PayloadText   string `json:"payload_text"`
 	PayloadBase64 []byte `json:"payload_base64"`
+	NoCopies      bool   `json:"no_copies"`
 }
 
 func (m *OpenMessage) fromWire(w *wireOpenMessage) error {
@@ -70,6 +73,7 @@ func (m *OpenMessage) fromWire(w *wireOpenMessage) error {
 		return errForeign
 	}
 	err := m.Message.fromWire(&w.wireMessage)
+	m.NoCopies = w.NoCopies
 	m.Message.Payload = append(w.PayloadBase64, w.PayloadText...)
 	return err
 }

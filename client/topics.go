@@ -178,6 +178,8 @@ type Topic struct {
 	Limits
 	// DeliveryPaused is set between [Client.PauseTopic] and [Client.ResumeTopic].
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
+	// LinkPaused is set in a child between [Client.Pause] and [Client.Resume].
+	LinkPaused bool `json:"paused,omitempty"`
 	// Consumers is the number of consume requests waiting for a message.
 	Consumers      int              `json:"waiting_consumers,omitempty"`
 	PartitionStats []PartitionStats `json:"partition_stats,omitempty"`

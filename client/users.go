@@ -96,6 +96,27 @@ func (c *Client) putPassword(ctx context.Context, name, password, current string
 	return c.change(ctx, op, body, nil)
 }
 
+// PasswordHashes are a user's passwords as the server stores them. Keep them secret: a weak
+// password can be guessed from its hash.
+type PasswordHashes struct {
+	Current string `json:"current"`
+	Old     string `json:"old,omitempty"` // the one that [Client.RotatePassword] has kept
+}
+
+// PasswordHashes returns what a backup needs to keep a user's passwords. It requires an admin, and
+// is refused for the root user.
+func (c *Client) PasswordHashes(ctx context.Context, name string) (h PasswordHashes, err error) {
+	err = c.get(ctx, userPath(name, "/password-hashes"), "", &h)
+	return h, err
+}
+
+// SetPasswordHashes replaces a user's passwords with a result of [Client.PasswordHashes]. It
+// requires an admin, and is refused for the root user and for oneself.
+func (c *Client) SetPasswordHashes(ctx context.Context, name string, h PasswordHashes) error {
+	path := userPath(name, "/password-hashes")
+	return c.change(ctx, call{method: http.MethodPut, path: path, want: http.StatusNoContent}, h, nil)
+}
+
 // AccessKey is a credential with which SQS clients sign requests. It has its user's grants.
 type AccessKey struct {
 	ID          string `json:"access_key_id"`

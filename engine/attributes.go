@@ -100,8 +100,11 @@ func (t *topic) checkAttributes(m *Message) error {
 	if err := checkTyped(m); err != nil {
 		return err
 	}
-	if m.Delay == 0 {
+	switch {
+	case m.Delay == 0:
 		return nil
+	case m.Restored != nil && m.Restored.NoCopies:
+		return checkDelayIn(t.settings.Load(), m.Delay)
 	}
 	return t.checkDelay(m.Delay)
 }
@@ -220,18 +223,25 @@ func isControl(r rune) bool {
 	return (r < ' ' && r != '\t') || r == del
 }
 
-// appendFields appends the fields to store with a valid message. There are none in a plain topic.
+// appendFields appends the fields to store with a valid message. A plain topic has none, except
+// the mark that children skip.
 func (t *topic) appendFields(dst segment.Fields, m *Message, nowMs int64) segment.Fields {
 	if hasDelay(*m) {
 		dst = record.StartDelay(dst, nowMs)
 	}
 	settings := t.settings.Load()
+	if !settings.Tracked && m.Restored != nil {
+		return (&segment.Attributes{Redriven: m.Restored.NoCopies}).Append(dst)
+	}
 	if len(m.Fields) > 0 || !settings.Tracked {
 		return append(dst, m.Fields...)
 	}
 	a := segment.Attributes{
 		ID: m.ID, SentMs: nowMs, Headers: m.Headers, Typed: record.SortedAttributes(m.Attributes),
 		DelayMs: (m.Delay + time.Millisecond - 1).Milliseconds(), // rounded up, so never early
+	}
+	if r := m.Restored; r != nil {
+		a.DeadLetter, a.Redriven = r.DeadLetter, r.NoCopies
 	}
 	if m.ID == "" {
 		a.ID = t.engine.NewMessageID()

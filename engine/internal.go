@@ -3,6 +3,7 @@ package engine
 import (
 	"narad/engine/event"
 	"narad/engine/internal/space"
+	"narad/engine/private"
 	"narad/engine/routing"
 	"narad/env"
 	"narad/env/vfs"
@@ -91,6 +92,9 @@ type messageInternals struct {
 	// DedupID, if set, is what a repeat of this message has in common with it, instead of User, ID
 	// and Key. Repeats are still found only within a partition.
 	DedupID string
+	// Restored is set for a message that returns from a backup. An ordered topic accepts it with a
+	// delay or without a key, since it may have had a backoff or been a dead letter.
+	Restored *private.Restored
 }
 
 type deliveryInternals struct {

@@ -18,6 +18,7 @@ func checkOrdered(m *Message) error {
 	switch {
 	case m.Partition.Pinned():
 		return fmt.Errorf("%w: the topic is ordered, so the key chooses the partition", ErrInvalid)
+	case m.Restored != nil:
 	case len(m.Key) == 0 && len(m.Fields) == 0:
 		return fmt.Errorf("%w: the topic is ordered, so each message needs a key", ErrInvalid)
 	case m.Delay != 0 && !m.TopicDelay:

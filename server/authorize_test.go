@@ -126,6 +126,8 @@ func TestChangesAreGuarded(t *testing.T) {
 		check("PUT /users/ann/password", `{"new_password":"q"}`)
 		check("PUT /users/ann/password", `{"new_password":"r","keep_old_password":true}`)
 		check("DELETE /users/ann/old-password", "")
+		hashes := send("GET /users/ann/password-hashes", "").Body.String()
+		check("PUT /users/ann/password-hashes", hashes)
 		check("POST /users/ann/keys", "")
 		ann, _ := c.Quorum.State().User("ann")
 		check("DELETE /users/ann/keys/"+ann.AccessKeys[0].ID, "")

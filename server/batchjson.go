@@ -38,7 +38,11 @@ import (
 // parseBatch appends the messages in body to dst. Their keys and payloads alias body, which
 // parseBatch may modify.
 func parseBatch(body []byte, dst []engine.Message) ([]engine.Message, error) {
-	p := batchParser{b: body, messages: dst}
+	return new(batchParser).batch(body, dst)
+}
+
+func (p *batchParser) batch(body []byte, dst []engine.Message) ([]engine.Message, error) {
+	p.b, p.messages = body, dst
 	if err := p.parse(); err != nil {
 		return dst, err
 	}
@@ -52,7 +56,10 @@ var errBatchSize = badf("messages must contain 1 to %d messages", engine.MaxProd
 
 // parseFrames is like parseBatch, for a body of frames.
 func parseFrames(body []byte, dst []engine.Message) ([]engine.Message, error) {
-	var p batchParser
+	return new(batchParser).frames(body, dst)
+}
+
+func (p *batchParser) frames(body []byte, dst []engine.Message) ([]engine.Message, error) {
 	messages := dst
 	for len(body) > 0 && len(messages) < engine.MaxProduceBatch {
 		fields, payload, rest, err := frames.Cut(body)
@@ -107,6 +114,8 @@ type batchParser struct {
 	// In a mixed batch each message names its topic, and has its own error.
 	mixed bool
 	errs  []error
+
+	restoring bool // a message may have the field "restored"
 
 	rest    bytes.Buffer // b[i:]; the decoder reads a bytes.Buffer in place
 	decoder jsontext.Decoder
@@ -253,6 +262,7 @@ type rawMessage struct {
 	key, keyEncoding, payload, payloadEncoding, partition []byte
 	id, headers, attributes, delayMs                      []byte
 	topic                                                 []byte // only in a mixed batch
+	restored                                              []byte // only in a restore
 }
 
 // message reads one message and appends it.
@@ -279,7 +289,8 @@ func (p *batchParser) message() error {
 func (p *batchParser) fields(raw *rawMessage) error {
 	return p.object(func(name []byte) error {
 		field := raw.field(name)
-		if field == nil || (field == &raw.topic && !p.mixed) {
+		if field == nil || (field == &raw.topic && !p.mixed) ||
+			(field == &raw.restored && !p.restoring) {
 			return unknownField(name)
 		}
 		v, err := p.value()
@@ -297,7 +308,7 @@ func (p *batchParser) fields(raw *rawMessage) error {
 // messageFields lists the names that [rawMessage.field] knows.
 var messageFields = []string{
 	"payload", "key", "partition", "payload_encoding", "key_encoding", "id", "headers", "delay_ms",
-	"attributes", "topic",
+	"attributes", "topic", "restored",
 }
 
 // field returns the field with the given name, or nil. It tries an exact match first, because that
@@ -324,6 +335,8 @@ func (m *rawMessage) field(name []byte) *[]byte {
 		return &m.delayMs
 	case "topic":
 		return &m.topic
+	case "restored":
+		return &m.restored
 	}
 	for _, known := range messageFields {
 		if bytes.EqualFold(name, []byte(known)) {
@@ -358,6 +371,11 @@ func (m *rawMessage) decode() (out engine.Message, err error) {
 	}
 	if len(out.Payload) > engine.MaxPayload || len(out.Key) > engine.MaxKey {
 		return out, errMessageTooLarge
+	}
+	if m.restored != nil {
+		if err := decodeRestored(m.restored, &out); err != nil {
+			return out, err
+		}
 	}
 	err = m.decodeAttributes(&out)
 	return out, err

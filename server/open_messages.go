@@ -161,6 +161,9 @@ func (x *exchange) appendOpenMessage(dst []byte, m *private.OpenMessage) []byte 
 	if ms := m.Fields.DelayMs(); ms > 0 {
 		dst = strconv.AppendInt(append(dst, `,"delay_ms":`...), ms, 10)
 	}
+	if m.Fields.Redriven() {
+		dst = append(dst, `,"no_copies":true`...)
+	}
 	dst = strconv.AppendInt(append(dst, `,"failures":`...), int64(m.Failures), 10)
 	if m.LastError != "" {
 		dst = appendString(append(dst, `,"last_error":`...), m.LastError)

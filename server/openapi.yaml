@@ -84,6 +84,25 @@ paths:
           description: All messages are on disk.
           content: {application/json: {schema: {$ref: "#/components/schemas/Accepted"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/messages/restore:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: restoreMessages
+      tags: [messages]
+      summary: Store up to 1000 messages from a backup
+      description: >-
+        Like a batch produce with `dedup=false`, but it needs an admin. A delay child accepts it, and
+        `AWS.SenderId` may name any user.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/RestoredBatch"}}
+          application/vnd.narad.frames: {schema: {$ref: "#/components/schemas/Frames"}}
+      responses:
+        "202":
+          description: All messages are on disk.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Accepted"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/produce:
     post:
       operationId: produceMixed
@@ -631,6 +650,31 @@ paths:
       responses:
         "204": {description: The password is changed.}
         default: {$ref: "#/components/responses/Error"}
+  /v1/users/{user}/password-hashes:
+    parameters: [{$ref: "#/components/parameters/user"}]
+    get:
+      operationId: getPasswordHashes
+      tags: [users]
+      summary: Get a user's password hashes, for a backup
+      description: >-
+        403 for the root user.
+      responses:
+        "200":
+          description: The hashes.
+          content: {application/json: {schema: {$ref: "#/components/schemas/PasswordHashes"}}}
+        default: {$ref: "#/components/responses/Error"}
+    put:
+      operationId: setPasswordHashes
+      tags: [users]
+      summary: Replace a user's passwords with those of a backup
+      description: >-
+        403 for oneself and for the root user.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/PasswordHashes"}}}
+      responses:
+        "204": {description: The passwords are replaced.}
+        default: {$ref: "#/components/responses/Error"}
   /v1/users/{user}/old-password:
     parameters: [{$ref: "#/components/parameters/user"}]
     delete:
@@ -1080,6 +1124,7 @@ components:
         delay_ms: {type: integer, format: int64, description: "What was left of its delay when it was written to its partition; absent if none."}
         failures: {type: integer}
         last_error: {type: string}
+        no_copies: {type: boolean, description: "The topic's children skip it, because it was redriven or restored."}
         payload_bytes: {type: integer, description: The size of the whole payload.}
         payload_text: {type: string, description: "The payload, if it is UTF-8."}
         payload_base64: {type: string, description: Any other payload.}
@@ -1161,6 +1206,24 @@ components:
       properties:
         accepted: {type: integer}
         ids: {type: array, items: {type: string}, description: "In a tracked topic, the IDs of the messages, in order."}
+    RestoredBatch:
+      type: object
+      required: [messages]
+      properties:
+        messages: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/RestoredMessage"}}
+    RestoredMessage:
+      allOf:
+        - {$ref: "#/components/schemas/NewMessage"}
+        - type: object
+          properties:
+            restored: {$ref: "#/components/schemas/Restored"}
+    Restored:
+      type: object
+      description: With it, an ordered topic accepts a message that has a delay or lacks a key.
+      properties:
+        dead_letter: {$ref: "#/components/schemas/DeadLetter"}
+        no_copies: {type: boolean, description: "The topic's children skip the message."}
+        token: {type: string, description: "At most 128 bytes. A tracked topic drops a message that repeats a token within its deduplication window."}
     MixedBatch:
       type: object
       required: [messages]
@@ -1351,6 +1414,7 @@ components:
             parent: {type: string, description: "Creates the topic as a child of this one. If the link is rejected, nothing is created."}
             fanout_delay_ms: {type: integer, format: int64, description: "With `parent`, the delay before each message is copied."}
             owner: {nullable: true, description: "Ignored: the owner is the user who creates the topic."}
+            on_behalf_of: {type: string, description: "Makes this user the owner instead, as a restore does. It needs an admin."}
             replicas: {type: integer, description: "The copies of each message: 1, the default, or 3. It cannot be changed. 3 gets 409 with fewer than three nodes, or with a dead-letter topic that has one copy."}
     TopicChange:
       allOf:
@@ -1626,6 +1690,12 @@ components:
       required: [grants]
       properties:
         grants: {type: array, items: {$ref: "#/components/schemas/Grant"}}
+    PasswordHashes:
+      type: object
+      required: [current]
+      properties:
+        current: {type: string, description: "A bcrypt hash with a cost of at most 14."}
+        old: {type: string, description: "That of the previous password, if it is still valid."}
     NewUser:
       type: object
       required: [username, password]

@@ -118,6 +118,7 @@ func (s *Server) messageRoutes() []route {
 		{patternAck, s.ack},
 		{patternAcks, s.ackTopics},
 		{patternRedrive, s.redrive},
+		{"POST " + messagesPath + "/restore", s.restoreMessages},
 	}
 }
 

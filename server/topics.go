@@ -28,6 +28,7 @@ type createRequest struct {
 	Name          string          `json:"name"`
 	Replicas      *int64          `json:"replicas"`
 	Owner         json.RawMessage `json:"owner"` // ignored
+	OnBehalfOf    string          `json:"on_behalf_of"`
 	Schema        json.RawMessage `json:"schema"`
 	Parent        *string         `json:"parent"`
 	FanoutDelayMs int64           `json:"fanout_delay_ms"`
@@ -66,6 +67,7 @@ func (s *Server) createTopic(x *exchange) error {
 		Parent:            orZero(req.Parent),
 		DelayMs:           req.FanoutDelayMs,
 		InheritPartitions: settings["partitions"] == nil,
+		Owner:             req.OnBehalfOf,
 	})
 	if err != nil {
 		return err

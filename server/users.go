@@ -21,6 +21,8 @@ func (s *Server) userRoutes() []route {
 		{"PUT /v1/users/{user}/grants", s.putGrants},
 		{"PUT /v1/users/{user}/password", s.putPassword},
 		{"DELETE /v1/users/{user}/old-password", s.dropOldPassword},
+		{"GET /v1/users/{user}/password-hashes", s.getPasswordHashes},
+		{"PUT /v1/users/{user}/password-hashes", s.putPasswordHashes},
 		{"POST /v1/users/{user}/keys", s.createAccessKey},
 		{"GET /v1/users/{user}/keys", s.listAccessKeys},
 		{"DELETE /v1/users/{user}/keys/{id}", s.deleteAccessKey},

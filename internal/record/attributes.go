@@ -56,7 +56,7 @@ type Attributes struct {
 	Hash       Hash        // zero unless the produce was idempotent
 	Dedup      Dedup       // zero without a Hash
 	DeadLetter *DeadLetter // nil unless the message is a dead letter
-	Redriven   bool        // it has returned from a dead-letter topic, and children must skip it
+	Redriven   bool        // it is back from a dead-letter topic or a backup; children skip it
 }
 
 // Attribute is a named value with a type. Unlike a header, its name keeps its case and its value

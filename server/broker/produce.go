@@ -18,8 +18,9 @@ const smallBody = 64 << 10
 
 // produceState is what a produce keeps between its steps.
 type produceState struct {
-	counted bool // the call is admitted, and included in Broker.producing
-	spare   bool // see NoteSpareCopies
+	counted   bool // the call is admitted, and included in Broker.producing
+	spare     bool // see NoteSpareCopies
+	restoring bool // see AdmitRestore
 
 	assumes bool  // AssumeOrdered has been called
 	assumed int32 // its argument
@@ -57,6 +58,17 @@ func (c *Call) AdmitProduce(topic string, size int64) error {
 	}
 	c.countProducing()
 	return nil
+}
+
+// AdmitRestore is [Call.AdmitProduce] for a batch that returns from a backup. Its messages may go
+// straight into a delay child, name any sender, claim to have failed in any topic, and be kept from
+// the topic's children. Consumers and redrives trust all that, so it needs an admin.
+func (c *Call) AdmitRestore(topic string, size int64) error {
+	if err := c.RequireAdmin(); err != nil {
+		return err
+	}
+	c.produce.restoring = true
+	return c.AdmitProduce(topic, size)
 }
 
 // countProducing includes the call in [Broker.Producing] until it ends.
@@ -283,14 +295,18 @@ func (c *Call) PrepareBatch(topic string, messages []engine.Message, bodySize in
 	if err := c.reserveAttributes(messages, bodySize); err != nil {
 		return err
 	}
-	if err := c.admitDirect(topic); err != nil {
+	if c.produce.restoring {
+		c.b.noteOwnJob(topic)
+	} else if err := c.admitDirect(topic); err != nil {
 		return err
 	}
 
 	for i := range messages {
 		messages[i].Topic = topic
 		messages[i].User = c.User()
-		c.dropFalseSender(&messages[i])
+		if !c.produce.restoring {
+			c.dropFalseSender(&messages[i])
+		}
 	}
 	c.produce.prepared = messages
 	return c.prepareBatch()
@@ -443,7 +459,8 @@ func (b *Broker) rejectDelayChild(topic string) error {
 
 // needsTracked reports whether a client's message has anything that a plain topic cannot store.
 func needsTracked(m engine.Message) bool {
-	return m.ID != "" || len(m.Headers) > 0 || len(m.Attributes) > 0 || m.Delay != 0
+	return m.ID != "" || len(m.Headers) > 0 || len(m.Attributes) > 0 || m.Delay != 0 ||
+		(m.Restored != nil && m.Restored.DeadLetter != nil)
 }
 
 // mayTakeLong reports whether a produce needs a schema check, or a topic or setting for which this

@@ -28,9 +28,11 @@ type NewTopic struct {
 	Parent            string
 	DelayMs           int64
 	InheritPartitions bool
+	// Owner, if not empty, owns the topic in place of the call's user, who must be an admin.
+	Owner string
 }
 
-// CreateTopic creates a topic that the call's user owns.
+// CreateTopic creates a topic, which by default the call's user owns.
 func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 	if err := c.admitChange(); err != nil {
 		return t, err
@@ -54,7 +56,12 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 			return t, err
 		}
 	}
-	spec.Owner = c.User()
+	if n.Owner != "" {
+		if err := c.RequireAdmin(); err != nil {
+			return t, err
+		}
+	}
+	spec.Owner = cmp.Or(n.Owner, c.User())
 
 	if n.Parent == "" {
 		spec.Marks = c.b.marksFor(n, nil)
@@ -62,7 +69,7 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 	} else {
 		t, err = c.createChild(n)
 	}
-	if errors.Is(err, metastore.ErrUserNotFound) {
+	if errors.Is(err, metastore.ErrUserNotFound) && n.Owner == "" {
 		return t, errUserDeleted
 	}
 	return t, err

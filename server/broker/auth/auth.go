@@ -122,6 +122,19 @@ func (a *Authenticator) Hash(ctx context.Context, by, password string) ([]byte, 
 	return bcrypt.GenerateFromPassword([]byte(password), a.cost)
 }
 
+// maxCost bounds the cost of a hash that was made elsewhere. Anyone can make the server compute it,
+// by trying to log in, and each step doubles the time.
+const maxCost = 14
+
+// CheckHash returns an error unless hash could be a result of [Authenticator.Hash].
+func CheckHash(hash []byte) error {
+	const hashBytes = 60
+	if cost, err := bcrypt.Cost(hash); err != nil || cost > maxCost || len(hash) != hashBytes {
+		return fmt.Errorf("a password hash must be one of bcrypt, with a cost of at most %d", maxCost)
+	}
+	return nil
+}
+
 // CheckPassword returns ErrPassword if a password is empty or too long.
 func CheckPassword(password string) error {
 	if password == "" || len(password) > MaxPasswordBytes {

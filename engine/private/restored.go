@@ -1,0 +1,33 @@
+package private
+
+import (
+	"fmt"
+	"math"
+
+	"narad/internal/metastore"
+	"narad/internal/record"
+)
+
+// Restored is what a message from a backup has beyond a new one. It is immutable.
+type Restored struct {
+	DeadLetter *record.DeadLetter // nil unless it is a dead letter; a plain topic ignores it
+	NoCopies   bool               // the topic's children have had it already, and must skip it
+}
+
+// ParseDeadLetter checks the origin of a dead letter as the API shows it, and returns it as it is
+// stored.
+func ParseDeadLetter(topic, reason string, failures int, text string) (*record.DeadLetter, error) {
+	if err := metastore.ValidateName(topic); err != nil {
+		return nil, fmt.Errorf("the topic of a dead letter: %w", err)
+	}
+	if failures < 0 || failures > math.MaxInt32 {
+		return nil, fmt.Errorf("a dead letter cannot have %d failures", failures)
+	}
+	letter := &record.DeadLetter{Topic: topic, Failures: failures, Error: record.ErrorText(text)}
+	for letter.Reason = record.MaxDeliveries; letter.Reason <= record.Retention; letter.Reason++ {
+		if letter.Reason.String() == reason {
+			return letter, nil
+		}
+	}
+	return nil, fmt.Errorf("%.64q is not the reason of a dead letter, such as rejected", reason)
+}
