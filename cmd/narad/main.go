@@ -10,6 +10,7 @@
 //	narad work                         run a command or call a URL for each message
 //	narad message ls|show|run|rm|…     see, retry and remove single messages
 //	narad redrive                      move dead letters back to their topics
+//	narad backup, narad restore        save a running cluster; bring it back on an empty one
 //	narad bench                        measure a server
 //	narad user add|grant|ls|rm|passwd  manage users
 //	narad user key add|ls|rm           manage access keys for SQS clients
@@ -157,7 +158,7 @@ func (a *app) root() *cobra.Command {
 		a.pubCommand(), a.subCommand(), a.workCommand(), a.replayCommand(), a.messageCommand(),
 		a.redriveCommand(), a.benchCommand())
 	addSection(root, "Administration", a.topicCommand(), a.applyCommand(), a.userCommand(),
-		a.clusterCommand(), a.remoteCommand(), a.contextCommand())
+		a.backupCommand(), a.restoreCommand(), a.clusterCommand(), a.remoteCommand(), a.contextCommand())
 	addSection(root, "Server", a.serveCommand(), a.serverCommand())
 	addSection(root, "Offline, on a data directory",
 		a.inspectCommand(), a.repairCommand(), a.salvageCommand())

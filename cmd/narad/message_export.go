@@ -33,7 +33,7 @@ least one of the files, whereas two separate exports can both miss it.
 
 If a message may be missing, because a node is down or a record is corrupt, the command exits with
 status 1 and says why. It then leaves each FILE as it was, and writes what it could read to
-FILE.incomplete. See docs/operations/backup.md.`
+FILE.incomplete. To save a whole cluster, use "narad backup". See docs/operations/backup.md.`
 
 // defaultOutageWait is how long an export or an import waits for a node to restart.
 const defaultOutageWait = time.Minute
@@ -55,7 +55,9 @@ type exporter struct {
 	client     *client.Client
 	names      []string // of the topics
 	isFiltered bool
-	omissions  []string // why the export may lack messages; they apply to all of its topics
+	// readsParent has the children whose pending copies the export takes from their parents.
+	readsParent map[string]bool
+	omissions   []string // why the export may lack messages; they apply to all of its topics
 }
 
 // topicExport is the part of an export that writes one topic.
@@ -67,6 +69,8 @@ type topicExport struct {
 	// marks is nil unless this is the dead-letter topic of another topic of the export. The list of
 	// its open messages then ends at the marks.
 	marks *logMarks
+	// pending has the jobs that were taken from the parent, and that the topic may have copied since.
+	pending jobSet
 }
 
 func (a *app) messageExportCommand() *cobra.Command {
@@ -131,7 +135,7 @@ func (e *exporter) run(ctx context.Context) error {
 				strings.Join(children, " and "))
 		}
 		if dead := topic.DeadLetterTopic; dead != "" && !e.isFiltered && !slices.Contains(e.names, dead) {
-			e.note("for a backup, export %s in the same command: it has the dead letters of %s", dead, name)
+			e.note("export %s in the same command: it has the dead letters of %s", dead, name)
 		}
 		topics = append(topics, &topicExport{exporter: e, topic: topic})
 	}
@@ -150,7 +154,7 @@ func (e *exporter) run(ctx context.Context) error {
 		}
 		return errors.Join(topics[0].writeStream(ctx, f), f.Close())
 	}
-	return e.writeFiles(ctx, topics, []string{e.output})
+	return e.writeAndReport(ctx, topics, []string{e.output})
 }
 
 func (e *exporter) describe(ctx context.Context, name string) (topic client.Topic, _ error) {
@@ -181,15 +185,28 @@ func (e *exporter) writeDirectory(ctx context.Context, topics []*topicExport) er
 	} else if !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	var paths []string
+	return e.writeAndReport(ctx, topics, exportPaths(dir, topics))
+}
+
+// exportPath returns where a directory has the export of a topic.
+func exportPath(dir, topic string) string { return filepath.Join(dir, topic+".jsonl") }
+
+func exportPaths(dir string, topics []*topicExport) (paths []string) {
 	for _, t := range topics {
-		paths = append(paths, filepath.Join(dir, t.topic.Name+".jsonl"))
+		paths = append(paths, exportPath(dir, t.topic.Name))
 	}
-	return e.writeFiles(ctx, topics, paths)
+	return paths
+}
+
+func (e *exporter) writeAndReport(ctx context.Context, topics []*topicExport, paths []string) error {
+	if err := e.writeFiles(ctx, topics, paths); err != nil {
+		return err
+	}
+	return e.report(topics, paths)
 }
 
 // writeFiles writes each topic to its path. The files there may be the last good backup, so none is
-// replaced until all the new ones are whole and durable.
+// replaced until all the new ones are whole and durable. It changes paths to those that it has used.
 func (e *exporter) writeFiles(ctx context.Context, topics []*topicExport, paths []string) error {
 	var files []*os.File
 	defer func() {
@@ -237,7 +254,7 @@ func (e *exporter) writeFiles(ctx context.Context, topics []*topicExport, paths 
 	for _, t := range topics {
 		syncErr = errors.Join(syncErr, syncDirectory(t.tempDir))
 	}
-	return errors.Join(syncErr, e.report(topics, paths))
+	return syncErr
 }
 
 func syncDirectory(path string) error {
@@ -275,10 +292,10 @@ func (e *exporter) omit(topic, cause string) {
 	}
 }
 
-// writeMessages writes the topic's open messages, with the pending jobs of a delay child.
+// writeMessages writes the topic's open messages, with the copies that it waits for.
 func (t *topicExport) writeMessages(ctx context.Context) error {
-	if t.topic.FanoutDelayMs > 0 {
-		return t.writeDelayChild(ctx)
+	if t.readsParent[t.topic.Name] {
+		return t.writeWithPending(ctx)
 	}
 	return t.writeOpen(ctx)
 }
@@ -294,8 +311,16 @@ func (t *topicExport) writeOpen(ctx context.Context) error {
 // visitor gets each message of a list, with a time that is not before the response of its page.
 type visitor func(m *client.OpenMessage, listedAt time.Time) error
 
-// add writes a message that was listed with its whole payload.
+// add writes one of the topic's own messages, unless the file has it as a pending copy.
 func (t *topicExport) add(m *client.OpenMessage, listedAt time.Time) error {
+	if t.pending.has(&m.Message) {
+		return nil
+	}
+	return t.write(m, listedAt)
+}
+
+// write writes a message that was listed with its whole payload.
+func (t *topicExport) write(m *client.OpenMessage, listedAt time.Time) error {
 	line := messagefile.OpenLine(m, listedAt)
 	encoded, err := line.Encode()
 	if err != nil {
@@ -307,7 +332,7 @@ func (t *topicExport) add(m *client.OpenMessage, listedAt time.Time) error {
 // listOpen makes one pass over the topic's open messages.
 func (t *topicExport) listOpen(ctx context.Context, whole bool, visit visitor) error {
 	l := listing{topic: t.topic.Name, filter: t.filter.MessageFilter}
-	l.Whole, l.isDelayChild = whole, t.topic.FanoutDelayMs > 0
+	l.Whole = whole
 	return t.list(ctx, l, func(m *client.OpenMessage, listedAt time.Time) error {
 		if t.marks != nil && m.Message.Offset >= t.marks.offsets[m.Message.Partition] {
 			return nil
@@ -318,9 +343,8 @@ func (t *topicExport) listOpen(ctx context.Context, whole bool, visit visitor) e
 
 // listing says which messages a pass covers, and how far it has got.
 type listing struct {
-	topic        string
-	filter       client.MessageFilter
-	isDelayChild bool
+	topic  string
+	filter client.MessageFilter
 	client.PageOptions
 }
 
@@ -357,7 +381,7 @@ func (e *exporter) nextPage(ctx context.Context, l listing) (page client.Message
 	err := e.retryOutage(ctx, e.wait, func() (err error) {
 		page, err = e.client.ListMessages(ctx, l.topic, l.filter, l.PageOptions)
 		// Once the export is incomplete, waiting for each further page would only prolong it.
-		if causes := l.omissionsOf(page); err == nil && len(causes) > 0 && len(e.omissions) == 0 {
+		if causes := e.omissionsOf(l.topic, page); err == nil && len(causes) > 0 && len(e.omissions) == 0 {
 			return fmt.Errorf("%w: %s", errPageIncomplete, causes[0])
 		}
 		return err
@@ -365,7 +389,7 @@ func (e *exporter) nextPage(ctx context.Context, l listing) (page client.Message
 	if err != nil && !errors.Is(err, errPageIncomplete) {
 		return page, err
 	}
-	causes := l.omissionsOf(page)
+	causes := e.omissionsOf(l.topic, page)
 	if page.UnknownErrors > 0 {
 		causes = append(causes, `--error cannot judge failed messages whose errors are not known`)
 	}
@@ -375,11 +399,11 @@ func (e *exporter) nextPage(ctx context.Context, l listing) (page client.Message
 	return page, nil
 }
 
-func (l listing) omissionsOf(page client.MessagePage) []string {
+func (e *exporter) omissionsOf(topic string, page client.MessagePage) []string {
 	causes := slices.Clone(page.Omissions)
 	for _, p := range page.Unavailable {
-		// A delay child takes no produces, so what has yet to arrive is in its parent.
-		if !p.Arriving || !l.isDelayChild {
+		// What has yet to arrive in such a child is in its parent; see awaitSpills.
+		if !p.Arriving || !e.readsParent[topic] {
 			causes = append(causes, p.Error())
 		}
 	}

@@ -24,8 +24,10 @@ import (
 // writeTopics writes the messages and the trailer of each topic. After an error, a topic may have
 // no trailer.
 func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err error) {
+	e.readsParent = map[string]bool{}
 	var dead, others []*topicExport
-	for _, t := range topics {
+	for _, t := range parentsFirst(topics) {
+		e.readsParent[t.topic.Name] = t.topic.FanoutDelayMs > 0 || t.topic.LinkPaused
 		isDead, err := t.isDeadLetterTopic(ctx, topics)
 		if err != nil {
 			return err
@@ -64,6 +66,15 @@ func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err 
 		}
 	}
 	return nil
+}
+
+// parentsFirst puts the children last. An import gives them no copies, so a message that is in the
+// file of their parent must be in theirs too, unless they have finished it.
+func parentsFirst(topics []*topicExport) []*topicExport {
+	isChild := func(t *topicExport) bool { return t.topic.Parent != "" }
+	isNoChild := func(t *topicExport) bool { return !isChild(t) }
+	return slices.Concat(slices.DeleteFunc(slices.Clone(topics), isChild),
+		slices.DeleteFunc(slices.Clone(topics), isNoChild))
 }
 
 // isDeadLetterTopic reports whether jobs may be redriven from t to another of the topics. Its

@@ -227,12 +227,12 @@ func TestOrderedDelayChildIsExportedAndRestored(t *testing.T) { // MSG-07
 
 	export := r.export(nil, "reminders")
 	require.Equal(t, exitOK, export.status, export.stderr)
-	r.run("topic purge reminders --force", "topic detach orders reminders --force")
-	restore := narad(export.stdout, "message", "import", "reminders", r.server())
-	require.Contains(t, restore.stderr, "3 messages with a delay or backoff are due at once")
-	r.run("topic attach orders reminders --delay 1h")
-	restored := numbersOf(t, exportedLines(t, r.server(), "reminders"))
-	require.Equal(t, []int{0, 1, 2, 3, 4, 5}, restored)
+	r.run("topic purge reminders --force", "topic purge orders --force")
+	imported := narad(export.stdout, "message", "import", "reminders", r.server())
+	require.Equal(t, exitOK, imported.status, imported.stderr)
+	restored := exportedLines(t, r.server(), "reminders")
+	require.Equal(t, []int{0, 1, 2, 3, 4, 5}, numbersOf(t, restored))
+	require.NotZero(t, restored[3].DueMs)
 }
 
 // The job arrives after the child was listed. It is then copied, and removed from the parent.

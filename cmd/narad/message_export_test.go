@@ -223,11 +223,8 @@ func TestDelayChildIsExportedWithItsPendingJobs(t *testing.T) { // MSG-07
 
 	file := narad("", "message", "export", "reminders", server).stdout
 	c.command(n, "topic purge reminders --force", exitOK, "")
-	require.Contains(t, narad(file, "message", "import", "reminders", server).stderr,
-		`run "narad topic detach orders reminders", import, and run "narad topic attach orders reminders --delay 1h"`)
-	c.command(n, "topic detach orders reminders --force", exitOK, "")
+	c.command(n, "topic purge orders --force", exitOK, "")
 	require.Equal(t, exitOK, narad(file, "message", "import", "reminders", server).status)
-	c.command(n, "topic attach orders reminders --delay 1h", exitOK, "")
 
 	lines := exportedLines(t, server, "reminders")
 	require.ElementsMatch(t, []int{0, 1, 2, 3, 4, 5}, numbersOf(t, lines))

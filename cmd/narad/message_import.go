@@ -27,6 +27,9 @@ comes from "narad message export", or from any program that writes a line such a
 for each message. The whole file is checked first, so a bad line or an export that was cut off
 stores nothing. Input from a pipe is copied to a temporary file for that.
 
+A topic's children get no copies of the messages of its own export, since they have had them. Dead
+letters keep their origins, so a redrive returns them. Both need an admin.
+
 Each message is stored at least once, in the order of the file. After an interruption, import the same
 file again. That continues where it stopped, and repeats at most one batch. A new export is another
 file, and an import that has finished is not remembered. See docs/reference/message-files.md.`
@@ -34,10 +37,11 @@ file, and an import that has finished is not remembered. See docs/reference/mess
 // importer is one run of "message import".
 type importer struct {
 	*app
-	file          string
-	rejectedFile  string
-	dryRun, force bool
-	wait          time.Duration
+	file           string
+	rejectedFile   string
+	dryRun, force  bool
+	copyToChildren bool
+	wait           time.Duration
 
 	target *produceTarget
 }
@@ -67,6 +71,8 @@ func (a *app) messageImportCommand() *cobra.Command {
 	f.StringVarP(&m.file, "file", "f", "-", "the `file` to read, or - for standard input")
 	f.BoolVar(&m.dryRun, "dry-run", false, "only check the file")
 	f.BoolVar(&m.force, "force", false, "accept an export that is incomplete, or was cut off or edited")
+	f.BoolVar(&m.copyToChildren, "copy-to-children", false,
+		"give the topic's children copies even of the messages that have been in it before")
 	f.StringVar(&m.rejectedFile, "rejected", "",
 		"append the messages that the topic does not accept to this `file`, and import the others")
 	durationVar(f, &m.wait, "wait", defaultOutageWait, "how long to wait for a node that is down, or a full topic")
@@ -77,6 +83,10 @@ func (m *importer) run(ctx context.Context, topic string) (err error) {
 	if m.target, err = m.openTarget(ctx, topic, m.wait); err != nil {
 		return err
 	}
+	if m.target.FanoutDelayMs > 0 && !m.target.isAdmin {
+		return fmt.Errorf("%s is a delay child, into which only an admin can import", topic)
+	}
+	m.target.copiesAll = m.copyToChildren
 	input, err := m.openInput()
 	if err != nil {
 		return err
@@ -91,12 +101,6 @@ func (m *importer) run(ctx context.Context, topic string) (err error) {
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was imported: %w", err)
-	}
-	// This comes last, so that the child need be detached only for an import that will succeed.
-	if t := m.target; t.FanoutDelayMs > 0 {
-		return fmt.Errorf(`%s is a delay child, which takes no produces: before anything is sent to %s, `+
-			`run "narad topic detach %[2]s %[1]s", import, and run "narad topic attach %[2]s %[1]s --delay %[3]s"`,
-			t.Name, t.Parent, terms.Duration(millis(t.FanoutDelayMs)))
 	}
 	if err := checkRoom(m.target.Topic, checked.bytes); err != nil {
 		if m.dryRun {
@@ -202,6 +206,10 @@ func (m *importer) check(ctx context.Context, input *importInput) (checked check
 	if checked.bytes == 0 { // what an export leaves in a pipe if it fails at once
 		return checked, errors.New("the input is empty")
 	}
+	if screen.losses.copies > 0 && !m.target.isAdmin {
+		return checked, fmt.Errorf("the children of %s have had these messages, and only an admin can "+
+			"import them without copies; --copy-to-children has the children run them again", m.target.Name)
+	}
 	m.noteLosses(m.target, screen.losses)
 	if firstRejected != nil {
 		m.note("%d messages are for %s; the first is %v", checked.rejected, m.rejectedFile, firstRejected)
@@ -252,7 +260,7 @@ func (m *importer) produce(ctx context.Context, input io.Reader, checked checked
 		if checked.rejected > 0 {
 			accepted, rejected = screen.split(ctx, lines)
 		}
-		if err := m.storeBatch(ctx, m.target, m.wait, accepted); err != nil {
+		if err := m.storeBatch(ctx, m.target, m.wait, "", accepted); err != nil {
 			return err
 		}
 		if err := m.setAside(rejected); err != nil {

@@ -5,13 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"narad/client"
 	"narad/cmd/narad/messagefile"
 )
 
-// A batch of an import or a salvage ends at either limit, well within those of the server. The
+// A batch of an import, a restore or a salvage ends at either limit, well within the server's. The
 // bytes are those of a message file, which has all of a message's fields.
 const (
 	importBatchMessages = 1000
@@ -46,9 +47,10 @@ func inBatches(source lineSource, store func([]*messagefile.Line) error) error {
 // The partitions of a replicated or ordered topic succeed or fail separately. While one is
 // unavailable, each attempt would store another copy of the others' messages. So t's client must
 // make no retries of its own, and a batch that may be stored is sent again only once all have
-// recovered.
+// recovered. A name that is not empty must be the same in each run that sends these lines, and lets
+// a tracked topic drop the repeats.
 func (a *app) storeBatch(
-	ctx context.Context, t *produceTarget, wait time.Duration, lines []*messagefile.Line,
+	ctx context.Context, t *produceTarget, wait time.Duration, name string, lines []*messagefile.Line,
 ) error {
 	if len(lines) == 0 {
 		return nil
@@ -61,11 +63,14 @@ func (a *app) storeBatch(
 				return cmp.Or(err, partial)
 			}
 		}
-		batch := make([]client.Outgoing, len(lines))
+		batch := make([]client.Restored, len(lines))
 		for i, line := range lines {
 			batch[i] = t.outgoing(line) // with what is left of its delay
+			if name != "" {
+				batch[i].Token = name + "." + strconv.Itoa(i)
+			}
 		}
-		err := t.client.ProduceBatch(ctx, t.Name, batch)
+		err := t.send(ctx, batch)
 		e, ok := errors.AsType[*client.Error](err)
 		if ok && !e.NotDone() && (t.Replicas > 1 || t.Ordered) {
 			partial = err

@@ -54,13 +54,14 @@ func (n *node) payloadsOf(topic string) (payloads []string) {
 	return payloads
 }
 
-// The guide's recipes for exports keep every message, and delete nothing while a node is down.
+// The guide's recipes for backups and exports keep every message, and delete nothing while a node is down.
 func TestExportRecipes(t *testing.T) {
 	needs(t)
 	old, fresh := boot(t, composeNodes(t)), boot(t, composeNodes(t)).nodes[0]
 	n := old.nodes[0]
 	// A recipe would stop at its pause while a node is down, and its export would wait a minute.
-	toExport := strings.NewReplacer("narad topic pause orders", "true", "message export", "message export --wait=0s")
+	toExport := strings.NewReplacer("narad topic pause orders", "true",
+		"message export", "message export --wait=0s", "narad backup", "narad backup --wait=0s")
 	impatient := func(heading string) string { return toExport.Replace(guide(t, "backup.md", heading)) }
 	inFresh := func(script string) error { return n.sh("NARAD_ADDR=" + fresh.url() + "\n" + script) }
 	requireAll := func(at *node, open []string) {
@@ -84,7 +85,8 @@ func TestExportRecipes(t *testing.T) {
 	moveBacklog := "NEW=" + fresh.url() + "\n" + guide(t, "backup.md", "Move a queue to another cluster") + "\n"
 	require.NoError(t, n.sh("narad topic pause orders"))
 	require.NoError(t, old.nodes[2].Kill())
-	require.ErrorContains(t, n.sh(impatient("Back up a running cluster")), "the export is incomplete")
+	require.ErrorContains(t, n.sh(strings.ReplaceAll(impatient("Back up a running cluster"), "backups/", "failed/")),
+		"is incomplete")
 	require.ErrorContains(t, n.sh(impatient("Go from one copy to three")), "the export is incomplete")
 	require.ErrorContains(t, n.sh(moveBacklog+impatient("Move the backlog")), "the export is incomplete")
 	old.start(old.nodes[2])

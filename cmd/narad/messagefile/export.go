@@ -78,6 +78,9 @@ func (w *Writer) Add(encoded []byte) error {
 // Messages returns how many messages have been added.
 func (w *Writer) Messages() int64 { return w.tally.messages }
 
+// Checksum returns the checksum of the messages that have been added, as the trailer has it.
+func (w *Writer) Checksum() string { return w.tally.trailer().SHA256 }
+
 // End writes the trailer. With any omissions, a [Reader] reports the export as incomplete.
 func (w *Writer) End(omissions []string) error {
 	end := w.tally.trailer()

@@ -27,7 +27,7 @@ import (
 // Line is one message. Bytes that are not UTF-8 go into the base64 fields. Times are Unix
 // milliseconds.
 type Line struct {
-	// These fields only say where the message was, and what had become of it.
+	// These fields say where the message was, and what had become of it.
 
 	Source     string             `json:"source,omitzero"` // the file that salvage has read
 	Topic      string             `json:"topic,omitzero"`
@@ -167,6 +167,12 @@ func (l *Line) Outgoing(now time.Time) client.Outgoing {
 		m.Attributes = append(m.Attributes, client.Attribute{Name: a.Name, Type: a.Type, Value: value})
 	}
 	return m
+}
+
+// WasIn reports whether the message has been through a topic, so that the topic's children have had
+// their copies. A salvage cannot tell: its messages may have been lost before they were copied.
+func (l *Line) WasIn(topic string) bool {
+	return l.Source == "" && (l.Topic == topic || l.DeadLetter != nil && l.DeadLetter.Topic == topic)
 }
 
 // check returns an error if a line that was read has no payload, or is ambiguous.

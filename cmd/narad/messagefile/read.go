@@ -27,10 +27,11 @@ type Reader struct {
 	// AllowPartial suppresses the errors that wrap [ErrNotWhole].
 	AllowPartial bool
 
-	lines  *bufio.Scanner
-	number int64
-	bytes  int64
-	export *tally // nil outside an export
+	lines    *bufio.Scanner
+	number   int64
+	bytes    int64
+	export   *tally // nil outside an export
+	checksum string
 }
 
 // NewReader returns a reader that holds at most one line of in, of up to 8 MiB, in memory.
@@ -45,6 +46,9 @@ func (r *Reader) Number() int64 { return r.number }
 
 // Bytes returns about how much of the file has been read.
 func (r *Reader) Bytes() int64 { return r.bytes }
+
+// Checksum returns the [Writer.Checksum] of the last export that has ended, or "".
+func (r *Reader) Checksum() string { return r.checksum }
 
 // Next returns the next message, or io.EOF. Other errors name the line, and end the reading. An
 // export is known to be whole only once Next has returned io.EOF.
@@ -132,7 +136,7 @@ func (r *Reader) end(want *trailer) error {
 		return fmt.Errorf("%w: its beginning is missing", ErrNotWhole)
 	}
 	got := r.export.trailer()
-	r.export = nil
+	r.export, r.checksum = nil, got.SHA256
 	switch {
 	case got.Messages != want.Messages:
 		return fmt.Errorf("%w: it had %d messages, and now has %d", ErrNotWhole, want.Messages, got.Messages)

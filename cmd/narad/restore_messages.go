@@ -1,0 +1,169 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"time"
+
+	"narad/client"
+	"narad/cmd/narad/messagefile"
+)
+
+// checkMessages reads a topic's export, so that no line stops the restore halfway.
+func (r *restore) checkMessages(ctx context.Context, t *savedTopic) error {
+	f, err := os.Open(exportPath(r.dir, t.Name))
+	if err != nil {
+		return fmt.Errorf("the backup is incomplete: %w", err)
+	}
+	defer f.Close()
+
+	var count int64
+	var tracked bool
+	var longest time.Duration
+	target := &produceTarget{isAdmin: true}
+	target.Name, target.Tracked = t.Name, true
+	in := messagefile.NewReader(f)
+	for ; ctx.Err() == nil; count++ {
+		line, err := in.Next()
+		if err == io.EOF {
+			break
+		} else if err != nil {
+			return fmt.Errorf("%s: %w", f.Name(), err)
+		}
+		m := target.outgoing(line)
+		if err := checkMessage(m); err != nil {
+			return fmt.Errorf("%s: line %d: %w", f.Name(), in.Number(), err)
+		}
+		tracked, longest = tracked || needsTracked(m.Outgoing), max(longest, m.Delay)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return errInterrupted
+	case count != t.Messages || in.Checksum() != t.SHA256:
+		return fmt.Errorf("%s is not the file that this backup has written", f.Name())
+	}
+	return r.fitSettings(t, tracked, longest)
+}
+
+// fitSettings changes the settings with which a topic would lose messages or their due times. The
+// jobs of a delay child have waited in its parent, and now must wait in the child itself.
+func (r *restore) fitSettings(t *savedTopic, mustBeTracked bool, longestDelay time.Duration) error {
+	d, err := t.described()
+	if err != nil {
+		return err
+	}
+	if mustBeTracked && !d.Tracked {
+		r.note("%s becomes a tracked topic, because a plain one cannot keep the due times or IDs of "+
+			"its messages", t.Name)
+		t.Settings["tracked"], t.Settings["expire"] = json.RawMessage("true"), json.RawMessage("true")
+	}
+	if longestDelay > 0 && expiresWithin(d, longestDelay) {
+		r.note("%s no longer expires messages, because some are due after its retention", t.Name)
+		t.Settings["expire"] = json.RawMessage("false")
+	}
+	return nil
+}
+
+// storeMessages stores the lines of a topic's export that no earlier run has stored.
+func (r *restore) storeMessages(ctx context.Context, t *savedTopic) error {
+	if t.Messages == 0 {
+		return nil
+	}
+	f, err := os.Open(exportPath(r.dir, t.Name))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	target := &produceTarget{client: r.client, isAdmin: true}
+	err = r.retry(ctx, func() (err error) {
+		target.Topic, err = r.client.Topic(ctx, t.Name)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	stored := r.log.stored[target.ID]
+	if stored >= t.Messages {
+		return nil
+	}
+	progress := newProgress(r.stderr)
+	defer progress.clear()
+
+	in := messagefile.NewReader(f)
+	if err := readLines(in, stored)(func(*messagefile.Line, int64) error { return nil }); err != nil {
+		return err
+	}
+	// A batch ends at the same line in each run, so its first line can name it.
+	return inBatches(readLines(in, t.Messages-stored), func(lines []*messagefile.Line) error {
+		name := r.log.topic + "." + strconv.FormatInt(stored, 10)
+		if err := r.storeBatch(ctx, target, r.wait, name, lines); err != nil {
+			return err
+		}
+		stored += int64(len(lines))
+		progress.set(stored, t.Messages)
+		return r.log.record(ctx, restoreProgress{target.ID, stored})
+	})
+}
+
+// restoreLogPrefix begins the name of a restoreLog's topic. The rest names the backup.
+const restoreLogPrefix = "narad-restore-"
+
+// restoreLog is a topic that exists for as long as a restore has not finished, and says how far it
+// has got. It is in the cluster, so that a restore can continue on another machine or in a new
+// container, and never takes one cluster's progress for another's.
+type restoreLog struct {
+	*restore
+	topic  string
+	stored map[string]int64 // by earlier runs, for each topic's ID, which a purge changes
+}
+
+// restoreProgress is a message of a restoreLog.
+type restoreProgress struct {
+	TopicID string `json:"topic_id"`
+	Stored  int64  `json:"stored"`
+}
+
+// open creates the topic if need be, and reads what earlier runs have recorded.
+func (l *restoreLog) open(ctx context.Context) error {
+	if err := l.create(ctx, l.topic, map[string]any{"tracked": true, "partitions": 1}); err != nil {
+		return err
+	}
+	l.stored = map[string]int64{}
+	e := &exporter{app: l.app, client: l.client, wait: l.wait, names: []string{l.topic}}
+	all := listing{topic: l.topic, filter: client.MessageFilter{All: true}}
+	all.Whole = true
+	err := e.list(ctx, all, func(m *client.OpenMessage, _ time.Time) error {
+		var p restoreProgress
+		err := json.Unmarshal(m.Message.Payload, &p)
+		l.stored[p.TopicID] = max(l.stored[p.TopicID], p.Stored)
+		return err
+	})
+	if err == nil && len(e.omissions) > 0 {
+		return fmt.Errorf("cannot read its progress from the topic %s: %s", l.topic, e.omissions[0])
+	}
+	return err
+}
+
+func (l *restoreLog) record(ctx context.Context, p restoreProgress) error {
+	payload, err := json.Marshal(p)
+	if err != nil {
+		return err
+	}
+	return l.retry(ctx, func() error {
+		return l.client.Produce(ctx, client.Outgoing{Topic: l.topic, Payload: payload})
+	})
+}
+
+func (l *restoreLog) remove(ctx context.Context) error {
+	return l.retry(ctx, func() error {
+		if err := l.client.DeleteTopic(ctx, l.topic); !errors.Is(err, client.ErrNotFound) {
+			return err
+		}
+		return nil // an attempt without a response has deleted it
+	})
+}
