@@ -227,7 +227,7 @@ func TestOrderedDelayChildIsExportedAndRestored(t *testing.T) { // MSG-07
 
 	export := r.export(nil, "reminders")
 	require.Equal(t, exitOK, export.status, export.stderr)
-	r.run("topic purge reminders --force", "topic purge orders --force")
+	r.run("topic purge reminders --force", "topic purge orders --force --abandon")
 	imported := narad(export.stdout, "message", "import", "reminders", r.server())
 	require.Equal(t, exitOK, imported.status, imported.stderr)
 	restored := exportedLines(t, r.server(), "reminders")

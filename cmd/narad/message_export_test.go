@@ -223,7 +223,7 @@ func TestDelayChildIsExportedWithItsPendingJobs(t *testing.T) { // MSG-07
 
 	file := narad("", "message", "export", "reminders", server).stdout
 	c.command(n, "topic purge reminders --force", exitOK, "")
-	c.command(n, "topic purge orders --force", exitOK, "")
+	c.command(n, "topic purge orders --force --abandon", exitOK, "")
 	require.Equal(t, exitOK, narad(file, "message", "import", "reminders", server).status)
 
 	lines := exportedLines(t, server, "reminders")
