@@ -114,7 +114,8 @@ func (c *Client) PasswordHashes(ctx context.Context, name string) (h PasswordHas
 // requires an admin, and is refused for the root user and for oneself.
 func (c *Client) SetPasswordHashes(ctx context.Context, name string, h PasswordHashes) error {
 	path := userPath(name, "/password-hashes")
-	return c.change(ctx, call{method: http.MethodPut, path: path, want: http.StatusNoContent}, h, nil)
+	op := call{method: http.MethodPut, path: path, want: http.StatusNoContent}
+	return c.change(ctx, op, h, nil)
 }
 
 // AccessKey is a credential with which SQS clients sign requests. It has its user's grants.

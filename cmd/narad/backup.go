@@ -33,7 +33,7 @@ directory. See docs/operations/backup.md.`
 var alwaysLacking = []string{
 	"finished messages, the failure counts of open ones, and the memory of IDs that drops duplicates",
 	"the password of the root user, remotes, and the configuration of the nodes",
-	"SQS access keys, tags, and the attributes of a queue that are no topic settings, such as DelaySeconds",
+	"SQS access keys, tags, and queue attributes that are no topic settings, such as DelaySeconds",
 }
 
 // backup is one run of "narad backup".
@@ -69,7 +69,8 @@ func (b *backup) run(ctx context.Context, dir string) error {
 	// The topics come first, so that their owners are among the users.
 	err := b.retryOutage(ctx, b.wait, func() error {
 		b.manifest = manifest{
-			Version: manifestVersion, BeganMs: time.Now().UnixMilli(), Lacks: slices.Clone(alwaysLacking),
+			Version: manifestVersion, BeganMs: time.Now().UnixMilli(),
+			Lacks: slices.Clone(alwaysLacking),
 		}
 		b.topics, b.names = nil, nil
 		if err := b.saveTopics(ctx); err != nil {
@@ -199,7 +200,8 @@ func (b *backup) saveTopic(ctx context.Context, name string, link childLink) err
 	}
 	var t client.Topic
 	saved := savedTopic{Name: name}
-	if err := errors.Join(json.Unmarshal(text, &t), json.Unmarshal(text, &saved.Settings)); err != nil {
+	err = errors.Join(json.Unmarshal(text, &t), json.Unmarshal(text, &saved.Settings))
+	if err != nil {
 		return err
 	}
 	maps.DeleteFunc(saved.Settings, func(field string, _ json.RawMessage) bool {
@@ -247,7 +249,8 @@ func (b *backup) saveMessages(ctx context.Context, dir string) error {
 		b.manifest.Topics[i].Messages, b.manifest.Topics[i].SHA256 = t.w.Messages(), t.w.Checksum()
 		// The export has followed the ways on which jobs could move when it began.
 		was, now := t.topic, byName[t.topic.Name]
-		if now.ID == was.ID && (now.DeadLetterTopic != was.DeadLetterTopic || now.Parent != was.Parent) {
+		relinked := now.DeadLetterTopic != was.DeadLetterTopic || now.Parent != was.Parent
+		if now.ID == was.ID && relinked {
 			b.omit(was.Name, "its parent or its dead-letter topic has changed during the backup")
 		}
 	}

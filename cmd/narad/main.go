@@ -158,7 +158,8 @@ func (a *app) root() *cobra.Command {
 		a.pubCommand(), a.subCommand(), a.workCommand(), a.replayCommand(), a.messageCommand(),
 		a.redriveCommand(), a.benchCommand())
 	addSection(root, "Administration", a.topicCommand(), a.applyCommand(), a.userCommand(),
-		a.backupCommand(), a.restoreCommand(), a.clusterCommand(), a.remoteCommand(), a.contextCommand())
+		a.backupCommand(), a.restoreCommand(), a.clusterCommand(), a.remoteCommand(),
+		a.contextCommand())
 	addSection(root, "Server", a.serveCommand(), a.serverCommand())
 	addSection(root, "Offline, on a data directory",
 		a.inspectCommand(), a.repairCommand(), a.salvageCommand())

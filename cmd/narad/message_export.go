@@ -69,7 +69,7 @@ type topicExport struct {
 	// marks is nil unless this is the dead-letter topic of another topic of the export. The list of
 	// its open messages then ends at the marks.
 	marks *logMarks
-	// pending has the jobs that were taken from the parent, and that the topic may have copied since.
+	// pending has the jobs that were taken from the parent. The topic may have copied them since.
 	pending jobSet
 }
 
@@ -198,7 +198,9 @@ func exportPaths(dir string, topics []*topicExport) (paths []string) {
 	return paths
 }
 
-func (e *exporter) writeAndReport(ctx context.Context, topics []*topicExport, paths []string) error {
+func (e *exporter) writeAndReport(
+	ctx context.Context, topics []*topicExport, paths []string,
+) error {
 	if err := e.writeFiles(ctx, topics, paths); err != nil {
 		return err
 	}
@@ -206,7 +208,7 @@ func (e *exporter) writeAndReport(ctx context.Context, topics []*topicExport, pa
 }
 
 // writeFiles writes each topic to its path. The files there may be the last good backup, so none is
-// replaced until all the new ones are whole and durable. It changes paths to those that it has used.
+// replaced until all the new ones are whole and durable. It changes paths to those that it used.
 func (e *exporter) writeFiles(ctx context.Context, topics []*topicExport, paths []string) error {
 	var files []*os.File
 	defer func() {
@@ -381,7 +383,8 @@ func (e *exporter) nextPage(ctx context.Context, l listing) (page client.Message
 	err := e.retryOutage(ctx, e.wait, func() (err error) {
 		page, err = e.client.ListMessages(ctx, l.topic, l.filter, l.PageOptions)
 		// Once the export is incomplete, waiting for each further page would only prolong it.
-		if causes := e.omissionsOf(l.topic, page); err == nil && len(causes) > 0 && len(e.omissions) == 0 {
+		causes := e.omissionsOf(l.topic, page)
+		if err == nil && len(causes) > 0 && len(e.omissions) == 0 {
 			return fmt.Errorf("%w: %s", errPageIncomplete, causes[0])
 		}
 		return err

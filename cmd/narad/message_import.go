@@ -207,8 +207,9 @@ func (m *importer) check(ctx context.Context, input *importInput) (checked check
 		return checked, errors.New("the input is empty")
 	}
 	if screen.losses.copies > 0 && !m.target.isAdmin {
-		return checked, fmt.Errorf("the children of %s have had these messages, and only an admin can "+
-			"import them without copies; --copy-to-children has the children run them again", m.target.Name)
+		return checked, fmt.Errorf("the children of %s have had these messages, and only an "+
+			"admin can import them without copies; --copy-to-children has the children run them again",
+			m.target.Name)
 	}
 	m.noteLosses(m.target, screen.losses)
 	if firstRejected != nil {

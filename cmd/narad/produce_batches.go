@@ -50,7 +50,8 @@ func inBatches(source lineSource, store func([]*messagefile.Line) error) error {
 // recovered. A name that is not empty must be the same in each run that sends these lines, and lets
 // a tracked topic drop the repeats.
 func (a *app) storeBatch(
-	ctx context.Context, t *produceTarget, wait time.Duration, name string, lines []*messagefile.Line,
+	ctx context.Context, t *produceTarget, wait time.Duration, name string,
+	lines []*messagefile.Line,
 ) error {
 	if len(lines) == 0 {
 		return nil

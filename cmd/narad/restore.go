@@ -235,7 +235,8 @@ func (r *restore) closeGates(ctx context.Context, t *savedTopic) error {
 			_, err = r.client.PatchTopic(ctx, t.Name, next)
 		}
 		if err == nil && now.MaxSizeBytes != want.MaxSizeBytes {
-			_, err = r.client.PatchTopic(ctx, t.Name, client.TopicPatch{MaxSizeBytes: &want.MaxSizeBytes})
+			limit := client.TopicPatch{MaxSizeBytes: &want.MaxSizeBytes}
+			_, err = r.client.PatchTopic(ctx, t.Name, limit)
 		}
 		return err
 	})

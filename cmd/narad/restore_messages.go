@@ -95,7 +95,8 @@ func (r *restore) storeMessages(ctx context.Context, t *savedTopic) error {
 	defer progress.clear()
 
 	in := messagefile.NewReader(f)
-	if err := readLines(in, stored)(func(*messagefile.Line, int64) error { return nil }); err != nil {
+	skip := func(*messagefile.Line, int64) error { return nil }
+	if err := readLines(in, stored)(skip); err != nil {
 		return err
 	}
 	// A batch ends at the same line in each run, so its first line can name it.

@@ -54,7 +54,8 @@ func (n *node) payloadsOf(topic string) (payloads []string) {
 	return payloads
 }
 
-// The guide's recipes for backups and exports keep every message, and delete nothing while a node is down.
+// The guide's recipes for backups and exports keep every message, and delete nothing while a node
+// is down.
 func TestExportRecipes(t *testing.T) {
 	needs(t)
 	old, fresh := boot(t, composeNodes(t)), boot(t, composeNodes(t)).nodes[0]
@@ -91,6 +92,7 @@ func TestExportRecipes(t *testing.T) {
 	require.ErrorContains(t, n.sh(moveBacklog+impatient("Move the backlog")), "the export is incomplete")
 	old.start(old.nodes[2])
 
+	require.NoError(t, inFresh("narad topic rm orders --force && narad topic rm orders-dead --force"))
 	require.NoError(t, inFresh("backup=$(ls -d backups/* | head -1)\n"+guide(t, "backup.md", "Restore onto an empty cluster")))
 	require.NoError(t, inFresh("narad message export orders && narad message export orders-dead")) // they wait for the WALs
 	requireAll(fresh, open)
