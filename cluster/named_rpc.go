@@ -165,6 +165,9 @@ func (m *listCall) Fields(c *wire.Codec) {
 	if c.More(m.Settled) {
 		wire.Bool(c, &m.Settled)
 	}
+	if c.More(m.Settled && m.Deletions) {
+		wire.Bool(c, &m.Deletions)
+	}
 }
 
 func (m *listReply) Fields(c *wire.Codec) {
@@ -173,8 +176,11 @@ func (m *listReply) Fields(c *wire.Codec) {
 	wire.Int(c, &m.Next)
 	wire.Int(c, &m.End)
 	wire.Int(c, &m.UnknownErrors)
-	if c.More(m.Corrupt > 0) {
+	if c.More(m.Corrupt > 0 || len(m.Deleted) > 0) {
 		wire.Int(c, &m.Corrupt)
+	}
+	if c.More(len(m.Deleted) > 0) {
+		wire.List(c, &m.Deleted, private.MaxDeleted, wire.Int)
 	}
 }
 

@@ -147,6 +147,8 @@ const (
 	MaxNamed = 1000 // messages in a page or in a [NamedAction]
 	// PageBytes is the sum of [OpenMessage.Bytes] at which no further message is added.
 	PageBytes = 1 << 20
+	// MaxDeleted bounds [ListResult.Deleted]. One record names at most MaxNamed deletions.
+	MaxDeleted = 2 * MaxNamed
 )
 
 // ListQuery asks a partition for its first open messages among the offsets [From, End).
@@ -159,6 +161,8 @@ type ListQuery struct {
 	Complete bool
 	// Settled also lists the settled messages, and shows each as if no consumer had had it.
 	Settled bool
+	// Deletions, together with Settled, asks for [ListResult.Deleted].
+	Deletions bool
 }
 
 // ListResult answers a [ListQuery] for the offsets [From, Next). It may have no message although
@@ -168,6 +172,9 @@ type ListResult struct {
 	From, Next, End int64
 	UnknownErrors   int // how many others [MessageFilter.MightMatch]
 	Corrupt         int // open messages that cannot be read; 0 unless [ListQuery.Complete]
+	// Deleted has the offsets of the matching messages whose deletion is recorded in [From, Next).
+	// They may be below From. Only the deletion of an idempotent message is recorded.
+	Deleted []int64
 }
 
 // Verb selects what a [NamedAction] does. The values are part of the HTTP API.

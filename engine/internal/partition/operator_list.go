@@ -70,6 +70,7 @@ type lister struct {
 	keys          map[ledger.Key]bool // of the records that were read from the mark on
 	unknownErrors int
 	corrupt       int
+	deleted       []int64
 }
 
 // List returns a page of open messages. It changes no message, and may wait for the disk.
@@ -262,7 +263,8 @@ func (s *lister) readLog() (private.ListResult, error) {
 	page := private.ListResult{From: s.q.From, Next: s.horizon, End: s.q.End}
 	size, read, deadline := 0, 0, e.Now().Add(maxListTime)
 	for c := range s.all {
-		isFull := len(page.Messages) == s.q.Limit || size >= private.PageBytes
+		isFull := len(page.Messages) == s.q.Limit || size >= private.PageBytes ||
+			len(s.deleted) > private.MaxDeleted-private.MaxNamed
 		if isFull || read == e.Limit(maxSearched) || (read > 0 && e.Now() > deadline) {
 			page.Next = c.offset
 			break
@@ -277,7 +279,7 @@ func (s *lister) readLog() (private.ListResult, error) {
 			size += m.Bytes()
 		}
 	}
-	page.UnknownErrors = s.unknownErrors
+	page.UnknownErrors, page.Deleted = s.unknownErrors, s.deleted
 	if s.q.Complete {
 		page.Corrupt = s.corrupt
 	}
@@ -289,6 +291,9 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 	rec, err := s.log.View(c.offset)
 	if _, corrupt := errors.AsType[*segment.CorruptError](err); corrupt {
 		s.corrupt++
+	}
+	if s.q.Deletions && err == nil && rec.IsTombstone() {
+		return m, false, s.noteDeleted(rec.Fields.Deleted())
 	}
 	if found, err := isDeliverable(&rec, err); !found {
 		return m, false, err
@@ -323,6 +328,20 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 		m.Payload = m.Payload[:min(len(m.Payload), private.PreviewBytes)]
 	}
 	return detached(m), true, nil
+}
+
+// noteDeleted keeps those offsets of a deletion record whose messages match the filter.
+func (s *lister) noteDeleted(offsets []int64) error {
+	for _, offset := range offsets {
+		rec, found, err := viewDeliverable(s.log, offset)
+		if err != nil {
+			return err
+		}
+		if m := openMessageOf(&rec); found && s.q.Filter.Matches(&m) {
+			s.deleted = append(s.deleted, offset)
+		}
+	}
+	return nil
 }
 
 // predict returns the state that the intake would give a record at or above the mark. It fails to

@@ -1,0 +1,213 @@
+package cluster_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/node"
+	"narad/engine"
+	"narad/engine/private"
+	"narad/sim/simcluster"
+)
+
+// shop has the topics "t" and "dead". Its methods run in a task of one node.
+type shop struct {
+	t *testing.T
+	*node.Node
+}
+
+// openShop creates the topics, and returns a node that owns no partition 0 of "t".
+func openShop(c *simcluster.Cluster, dead engine.TopicSpec) *simcluster.Member {
+	dead.Name, dead.Tracked = "dead", true
+	c.Leader().Create(dead)
+	spec := engine.TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead", Tracked: true}
+	spec.Replicas = dead.Replicas
+	c.Leader().Create(spec)
+	c.Sleep(10 * time.Second)
+	return c.Others(c.Owner("t", 0))[0]
+}
+
+func inShop(t *testing.T, m *simcluster.Member, do func(shop)) {
+	m.Do(func(n *node.Node) { do(shop{t, n}) })
+}
+
+func (s shop) send(id string) {
+	m := engine.Message{Topic: "t", Partition: engine.Pin(0), ID: id, User: "ann", Payload: []byte("x")}
+	require.NoError(s.t, s.Produce(m))
+}
+
+func (s shop) settle(topic string, op private.AckOp) {
+	d, err := s.Consume(&private.ConsumeRequest{Topic: topic, Wait: time.Minute})
+	require.NoError(s.t, err)
+	require.NoError(s.t, s.Apply(topic, d.Handle, private.Action{Op: op}))
+}
+
+func (s shop) redrive() {
+	for moved := 0; moved == 0; {
+		s.find("any", nil) // which waits for the dead letter to arrive
+		result, err := s.Redrive(engine.RedriveRequest{Topic: "dead"})
+		require.NoError(s.t, err)
+		moved = result.Moved
+	}
+}
+
+// find calls between, if set, between the pages of the search.
+func (s shop) find(id string, between func()) cluster.Findings {
+	found, err := s.FindJobs(cluster.FindRequest{
+		Topic: "t", ID: id, MayRead: func(string) bool { return true },
+		Interrupted: func() error {
+			if between != nil {
+				between()
+			}
+			return nil
+		},
+	})
+	require.NoError(s.t, err)
+	return found
+}
+
+func fatesOf(found cluster.Findings) (fates []cluster.Fate) {
+	for _, j := range found.Jobs {
+		fates = append(fates, j.Fate)
+	}
+	return slices.Compact(fates)
+}
+
+func (s shop) expect(id string, want ...cluster.Fate) {
+	found := s.find(id, nil)
+	require.Equal(s.t, want, fatesOf(found), "%+v", found)
+}
+
+func TestFindFollowsAJobThroughAnotherNode(t *testing.T) {
+	for _, copies := range []int{1, 3} {
+		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+			var dead engine.TopicSpec
+			dead.Replicas = copies
+			front := openShop(c, dead)
+			inShop(t, front, func(s shop) {
+				s.expect("a")
+				s.send("a")
+				s.send("a") // a duplicate is no second job
+				s.expect("a", cluster.FateWaiting)
+				for range 2 {
+					s.settle("t", private.OpReject)
+					s.expect("a", cluster.FateDead)
+					s.redrive()
+					s.expect("a", cluster.FateWaiting)
+				}
+				s.settle("t", private.OpAck)
+				s.expect("a", cluster.FateFinished)
+
+				s.send("b")
+				s.settle("t", private.OpReject)
+				s.settle("dead", private.OpAck)
+				s.expect("b", cluster.FateDead)
+
+				s.send("c")
+				uninterrupted := func() error { return nil }
+				_, err := s.WaitingJobsOf("bob", "t", "c", uninterrupted)
+				require.ErrorIs(t, err, private.ErrNotOpen)
+				names, err := s.WaitingJobsOf("ann", "t", "c", uninterrupted)
+				require.NoError(t, err)
+				errs, err := s.ActOnMessages("t", private.NamedAction{Verb: private.VerbDelete, Names: names})
+				require.NoError(t, err)
+				require.Equal(t, []error{nil}, errs)
+				s.expect("c", cluster.FateDeleted)
+			})
+
+			// The node that is down may have a dead letter, unless that has other copies.
+			c.Others(front, c.Owner("t", 0))[0].Kill()
+			c.Sleep(time.Minute)
+			inShop(t, front, func(s shop) {
+				if copies == 3 {
+					s.expect("a", cluster.FateFinished)
+					return
+				}
+				s.expect("a", cluster.FateUnknown)
+				require.NotEmpty(t, s.find("a", nil).Gaps)
+				_, err := s.WaitingJobsOf("ann", "t", "z", func() error { return nil })
+				require.ErrorIs(t, err, engine.ErrUnavailable)
+			})
+		})
+	}
+}
+
+// A job that is redriven after its topic was searched, and before its dead letters are, is in
+// neither list of open messages.
+func TestFindNeverTakesAMovingJobForFinished(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		inShop(t, openShop(c, engine.TopicSpec{}), func(s shop) {
+			for dies := range 9 { // a search has fewer pages
+				for returns := dies; returns < 10; returns++ {
+					id, page := s.NewMessageID(), 0
+					s.send(id)
+					s.expect(id, cluster.FateWaiting)
+					step := func() {
+						if page == dies {
+							s.settle("t", private.OpReject)
+						}
+						if page == returns {
+							s.redrive()
+						}
+						page++
+					}
+					fates := fatesOf(s.find(id, step))
+					require.NotEmpty(t, fates)
+					require.NotContains(t, fates, cluster.FateFinished, "pages %d and %d", dies, returns)
+					for page <= returns {
+						step()
+					}
+					s.settle("t", private.OpAck)
+				}
+			}
+		})
+	})
+}
+
+func TestFindSaysHowFarItLookedBack(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		front := openShop(c, engine.TopicSpec{})
+		for _, id := range []string{"old", "new"} {
+			inShop(t, front, func(s shop) {
+				s.send(id)
+				s.settle("t", private.OpAck)
+			})
+			c.Sleep(time.Minute)
+			inShop(t, front, func(s shop) {
+				later := engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("x"), Delay: time.Hour}
+				require.NoError(t, s.ProduceBatch("t", slices.Repeat([]engine.Message{later}, 500)))
+			})
+			c.Sleep(time.Minute)
+		}
+		inShop(t, front, func(s shop) {
+			s.expect("old", cluster.FateFinished)
+			s.expect("new", cluster.FateFinished)
+			require.Contains(t, s.find("new", nil).Searched, "for others back to")
+			require.Contains(t, s.find("none", nil).Searched, "back to the topic's creation")
+		})
+	})
+}
+
+func TestFindDoubtsWhatTheDeadLetterTopicMayHaveForgotten(t *testing.T) {
+	for _, dead := range []engine.TopicSpec{{DeleteAcked: true}, {Retention: time.Hour}} {
+		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+			front := openShop(c, dead)
+			inShop(t, front, func(s shop) {
+				s.send("a")
+				s.settle("t", private.OpReject)
+				s.settle("dead", private.OpAck)
+				s.send("b")
+				s.settle("t", private.OpAck)
+			})
+			c.Sleep(61 * time.Minute)
+			inShop(t, front, func(s shop) {
+				require.NotContains(t, fatesOf(s.find("a", nil)), cluster.FateFinished)
+				s.expect("b", cluster.FateUnknown)
+			})
+		})
+	}
+}
