@@ -277,6 +277,33 @@ paths:
           description: The message with its whole payload.
           content: {application/json: {schema: {$ref: "#/components/schemas/OpenMessage"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/messages/find:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: findJobs
+      tags: [messages]
+      summary: Say what became of a job
+      description: It searches the topic and its dead-letter topic, and needs the consume grant on both. Give an `id`, a `key` or both. In large topics it can take about 20 s.
+      parameters:
+        - {name: id, in: query, schema: {type: string}}
+        - {name: key, in: query, schema: {type: string}}
+      responses:
+        "200":
+          description: The jobs, which may be none, and what was searched.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Findings"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/messages/cancel:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: cancelJob
+      tags: [messages]
+      summary: Cancel a waiting job that you have produced
+      description: It needs only the produce grant. It is 409 if the job is running, or the topic is plain or has children, and 410 if no job that this user has produced with the ID is waiting.
+      parameters:
+        - {name: id, in: query, required: true, schema: {type: string}}
+      responses:
+        "204": {description: "The job is deleted for good, and its ID is free."}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/messages/delete:
     parameters: [{$ref: "#/components/parameters/topic"}]
     post:
@@ -1153,6 +1180,27 @@ components:
         partition: {type: integer}
         error: {type: string, description: Why it could not be asked.}
         arriving: {type: boolean, description: "The list lacks only messages that are still in a spill log or in the parent topic."}
+    Findings:
+      type: object
+      required: [jobs, searched, gaps]
+      properties:
+        jobs: {type: array, items: {$ref: "#/components/schemas/FoundJob"}, description: The latest first.}
+        searched: {type: string, description: "For people: how far back the search went."}
+        gaps: {type: array, items: {type: string}, description: "A sentence for each part that could not be searched. Unless it is empty, a job that is missing may yet be open."}
+    FoundJob:
+      type: object
+      description: A job, described by its open message or else by its last one.
+      required: [state, topic, name, age_ms, due_in_ms, failures]
+      properties:
+        state: {type: string, enum: [waiting, delayed, running, retrying, dead, finished, deleted, unknown]}
+        note: {type: string, description: "For people: what qualifies the state."}
+        topic: {type: string, description: The topic or its dead-letter topic.}
+        name: {type: string, description: The name of the message in that topic.}
+        id: {type: string}
+        age_ms: {type: integer, format: int64, description: Since the message was committed to its partition.}
+        due_in_ms: {type: integer, format: int64, description: "What is left of its delay, backoff or lease."}
+        failures: {type: integer, description: 0 once it has finished.}
+        last_error: {type: string}
     NamedMessages:
       type: object
       required: [names]

@@ -143,6 +143,8 @@ var examples = map[string][]string{
 
 	"message":             {"narad message ls jobs --state retrying", "narad message rm jobs --id reminder-17"},
 	"message ls":          {"narad message ls jobs --state retrying", "narad message ls jobs-dead --error timeout"},
+	"message find":        {"narad message find mail --id order-41", "narad message find mail --key customer-42"},
+	"message cancel":      {"narad message cancel mail --id reminder-17"},
 	"message show":        {"narad message show jobs 2-1500-9f3a1c07d2e4b5a6"},
 	"message run":         {"narad message run jobs 2-1500-9f3a1c07d2e4b5a6", "narad message run jobs --state retrying"},
 	"message rm":          {"narad message rm jobs 2-1500-9f3a1c07d2e4b5a6", "narad message rm jobs --id reminder-17"},

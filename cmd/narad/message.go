@@ -17,12 +17,14 @@ import (
 )
 
 func (a *app) messageCommand() *cobra.Command {
-	commands := []*cobra.Command{a.messageListCommand(), a.messageShowCommand()}
+	commands := []*cobra.Command{
+		a.messageFindCommand(), a.messageListCommand(), a.messageShowCommand(), a.messageCancelCommand(),
+	}
 	for _, action := range messageActions {
 		commands = append(commands, a.messageActionCommand(action))
 	}
 	commands = append(commands, a.messageExportCommand(), a.messageImportCommand())
-	return group("message", "See, retry, remove, export and import messages", commands...)
+	return group("message", "Find, retry, remove, export and import messages", commands...)
 }
 
 // filterFlags are the flags that select open messages.
@@ -156,7 +158,7 @@ func (a *app) listMessages(ctx context.Context, c *client.Client, s *search, asJ
 				t.row("NAME", "STATE", "AGE", "DUE", "FAILURES", "KEY", "PAYLOAD", "LAST ERROR")
 			}
 			failures, lastError := failureOf(m)
-			t.row(m.Name, m.State, ageText(m.Age), dueText(m), failures,
+			t.row(m.Name, m.State, ageText(m.Age), dueText(m.DueIn), failures,
 				cell(string(m.Message.Key), 24), cell(string(m.Message.Payload), 32), cell(lastError, 256))
 			if rows = (rows + 1) % client.MaxPage; rows == 0 { // a table stays in memory until then
 				if err := t.flush(); err != nil {
@@ -184,11 +186,11 @@ func failureOf(m client.OpenMessage) (int, string) {
 	return m.Failures, m.LastError
 }
 
-func dueText(m client.OpenMessage) string {
-	if m.DueIn == 0 {
+func dueText(dueIn time.Duration) string {
+	if dueIn == 0 {
 		return "-"
 	}
-	return ageText(m.DueIn)
+	return ageText(dueIn)
 }
 
 // cell returns the first width characters of untrusted text, in a form that cannot break a table.
@@ -232,7 +234,7 @@ func (a *app) printFields(m client.OpenMessage) error {
 	t.row("state", m.State)
 	t.row("stored", d.Time.UTC().Format(time.RFC3339)+", "+ageText(m.Age)+" ago")
 	if m.DueIn > 0 {
-		t.row("due", time.Now().Add(m.DueIn).UTC().Format(time.RFC3339)+", in "+dueText(m))
+		t.row("due", time.Now().Add(m.DueIn).UTC().Format(time.RFC3339)+", in "+dueText(m.DueIn))
 	}
 	text("id", d.ID)
 	text("key", string(d.Key))

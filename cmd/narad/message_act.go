@@ -145,9 +145,17 @@ func (a *app) actOnMessages(
 	return errors.Join(append(errs, a.print("%s %d of %d\n", action.done, done, len(s.Names)))...)
 }
 
-func withActionAdvice(err error) error {
+// withDoubt says so if a failed action may have taken effect.
+func withDoubt(err error) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && !e.NotDone() {
 		return fmt.Errorf("%w; the action may have taken effect", err)
+	}
+	return err
+}
+
+func withActionAdvice(err error) error {
+	if doubtful := withDoubt(err); doubtful != err {
+		return doubtful
 	}
 	if errors.Is(err, client.ErrLeased) {
 		return fmt.Errorf("%w; --force ends its lease", err)

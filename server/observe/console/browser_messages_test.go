@@ -41,6 +41,9 @@ func (c consoleTest) oneJob() {
 	c.do(chromedp.SendKeys(chromedp.CSS("#open-text"), "mail-9876\r"))
 	c.shows("#open-foot", "1 message,")
 	c.shows("#open-rows", "user9876@")
+	c.shows("#fates", "waitingmail-9876")
+	c.shows("#fates", "Searched mail and mail-dead")
+	c.bothWidths("fate")
 
 	c.open("topic=mail-dead", "mail-dead")
 	c.shows("#open-groups", "40smtp: timeout after 30s10smtp: timeout")

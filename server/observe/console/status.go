@@ -25,6 +25,7 @@ const javaScript = "text/javascript; charset=utf-8"
 var assets = map[string]struct{ file, kind string }{
 	"/status":             {"web/index.html", "text/html; charset=utf-8"},
 	"/status/app.js":      {"web/app.js", javaScript},
+	"/status/fates.js":    {"web/fates.js", javaScript},
 	"/status/open.js":     {"web/open.js", javaScript},
 	"/status/messages.js": {"web/messages.js", javaScript},
 	"/status/ui.js":       {"web/ui.js", javaScript},

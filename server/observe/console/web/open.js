@@ -1,6 +1,7 @@
 // The list of a topic's open messages, and the actions on them.
 import { at, make, number, plural, render, request, span, tag, toast, verbatim } from "./ui.js";
 import { closeDialogs, dialog, identity, messageFields, note, path } from "./messages.js";
+import { showFates } from "./fates.js";
 
 const pageSize = 20;
 const maxPage = 1000;
@@ -173,6 +174,7 @@ export function list(change = {}) {
   searching = new AbortController();
   filter = { ...filter, ...change };
   at("open-rows").replaceChildren();
+  if (!("state" in change)) showFates(topic, filter); // a tab changes only the list
   if (!topic?.may.peek) return at("open-foot").replaceChildren(note("Listing messages needs the consume grant."));
   showTabs();
   showMore(new Search(filter));

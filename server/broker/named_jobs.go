@@ -1,0 +1,68 @@
+package broker
+
+import (
+	"errors"
+
+	"narad/cluster"
+	"narad/engine/private"
+	"narad/server/broker/auth"
+)
+
+// FindJobs says what became of the jobs that have an ID, a key, or both. It needs the consume
+// grant, and searches the dead-letter topic only if the user has the grant on that too.
+func (c *Call) FindJobs(topic, id string, key []byte) (cluster.Findings, error) {
+	if err := c.admitList(topic, pageMemory); err != nil {
+		return cluster.Findings{}, err
+	}
+	mayRead := func(dead string) bool {
+		c.named = append(c.named, dead)
+		return c.May(auth.Consume, dead, "")
+	}
+	found, err := c.b.queue.FindJobs(cluster.FindRequest{
+		Topic: topic, ID: id, Key: key, MayRead: mayRead, Interrupted: c.interrupted,
+	})
+	for i, gap := range found.Gaps { // one may name a parent
+		found.Gaps[i].Text = c.hideNames(gap.Text, nil, topic)
+	}
+	return found, err
+}
+
+// interrupted returns the reason, if any, why a long search must end.
+func (c *Call) interrupted() error {
+	switch {
+	case c.b.Stopping():
+		return errStopping
+	case c.disconnected():
+		return ErrClientLeft
+	}
+	return c.checkRevoked()
+}
+
+// CancelJob deletes the messages that [cluster.Node.WaitingJobsOf] finds for the user, and returns
+// nil once that is durable. It needs the produce grant, and reveals nothing of a message.
+func (c *Call) CancelJob(topic, id string) error {
+	if err := c.Authorize(auth.Produce, topic); err != nil {
+		return err
+	}
+	if err := c.admitNamed(pageMemory); err != nil {
+		return err
+	}
+	names, err := c.b.queue.WaitingJobsOf(c.User(), topic, id, c.interrupted)
+	if err != nil {
+		return err
+	}
+	// Without Force, the partition refuses a message that a worker has taken since.
+	a := private.NamedAction{Verb: private.VerbDelete, Names: names}
+	results, err := c.b.queue.ActOnMessages(topic, a)
+	c.logAction(topic, a, "", results)
+	for _, result := range results {
+		if result == nil || inDoubt(result) {
+			c.partlyDone = true
+		}
+		// Of several failures, one that leaves the job open matters most.
+		if result != nil && (err == nil || errors.Is(err, private.ErrNotOpen)) {
+			err = result
+		}
+	}
+	return err
+}

@@ -1,0 +1,89 @@
+package server
+
+import (
+	"net/http"
+
+	"narad/cluster"
+	"narad/server/broker/auth"
+)
+
+// findings is [cluster.Findings] in the format of the API.
+type findings struct {
+	Jobs     []foundJob `json:"jobs"`
+	Searched string     `json:"searched"`
+	Gaps     []string   `json:"gaps"`
+}
+
+type foundJob struct {
+	State     cluster.Fate `json:"state"`
+	Note      string       `json:"note,omitempty"`
+	Topic     string       `json:"topic"`
+	Name      string       `json:"name"`
+	ID        string       `json:"id,omitempty"`
+	AgeMs     int64        `json:"age_ms"`
+	DueInMs   int64        `json:"due_in_ms"`
+	Failures  int          `json:"failures"`
+	LastError string       `json:"last_error,omitempty"`
+}
+
+// findJobs says what became of the jobs that have an ID or a key.
+func (s *Server) findJobs(x *exchange) error {
+	if err := x.call.Authorize(auth.Consume, x.topic); err != nil {
+		return err
+	}
+	q, err := x.query()
+	if err == nil {
+		err = q.only("id", "key")
+	}
+	if err != nil {
+		return err
+	}
+	id, _ := q.first("id")
+	key, _ := q.first("key")
+	if id == "" && key == "" {
+		return badf("give the id or the key of a job")
+	}
+	found, err := x.call.FindJobs(x.topic, id, []byte(key))
+	if err != nil {
+		return err
+	}
+
+	out := findings{Jobs: []foundJob{}, Searched: found.Searched, Gaps: []string{}}
+	for _, j := range found.Jobs {
+		out.Jobs = append(out.Jobs, foundJob{
+			State: j.Fate, Note: j.Note, Topic: j.Topic, Name: j.Name.String(), ID: j.ID,
+			AgeMs: j.Age.Milliseconds(), DueInMs: j.DueIn.Milliseconds(),
+			Failures: j.Failures, LastError: j.LastError,
+		})
+	}
+	for _, gap := range found.Gaps {
+		if gap.Err != nil {
+			gap.Text += ": " + x.explain(gap.Err).Text
+		}
+		out.Gaps = append(out.Gaps, gap.Text)
+	}
+	_ = x.json(http.StatusOK, encode(out)) // an error means the client is gone
+	return nil
+}
+
+// cancelJob deletes a waiting job that the user has produced.
+func (s *Server) cancelJob(x *exchange) error {
+	if err := x.call.Authorize(auth.Produce, x.topic); err != nil {
+		return err
+	}
+	q, err := x.query()
+	if err == nil {
+		err = q.only("id")
+	}
+	if err != nil {
+		return err
+	}
+	id, given := q.first("id")
+	if !given {
+		return badf("give the id of the job")
+	}
+	if err := x.call.CancelJob(x.topic, id); err != nil {
+		return err
+	}
+	return x.noContent()
+}
