@@ -41,6 +41,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
 )
 
@@ -50,11 +51,9 @@ const hangTimeout = 15 * time.Minute
 func TestPages(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	needs(t, "bash", "curl")
-	bin := t.TempDir()
-	install := exec.Command("go", "install", "narad/cmd/narad")
-	install.Env = append(os.Environ(), "GOBIN="+bin)
-	out, err := install.CombinedOutput()
-	require.NoError(t, err, "%s", out)
+	binary, err := testcluster.Binary()
+	require.NoError(t, err)
+	bin := filepath.Dir(binary)
 
 	_, startServer, _ := strings.Cut(read(t, "getting-started.md"), "\n## Start a server\n")
 	prelude, err := parse(startServer)
