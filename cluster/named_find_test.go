@@ -46,13 +46,23 @@ func (s shop) settle(topic string, op private.AckOp) {
 	require.NoError(s.t, s.Apply(topic, d.Handle, private.Action{Op: op}))
 }
 
-func (s shop) redrive() {
-	for moved := 0; moved == 0; {
-		s.find("any", nil) // which waits for the dead letter to arrive
-		result, err := s.Redrive(engine.RedriveRequest{Topic: "dead"})
+// awaitLetter returns once a job is a dead letter, and no longer in its topic.
+func (s shop) awaitLetter() {
+	for {
+		source, err := s.ListMessages(cluster.ListRequest{Topic: "t", Limit: 1})
 		require.NoError(s.t, err)
-		moved = result.Moved
+		dead, err := s.ListMessages(cluster.ListRequest{Topic: "dead", Limit: 1})
+		require.NoError(s.t, err)
+		if len(source.Messages) == 0 && len(dead.Messages) > 0 {
+			return
+		}
 	}
+}
+
+func (s shop) redrive() {
+	result, err := s.Redrive(engine.RedriveRequest{Topic: "dead"})
+	require.NoError(s.t, err)
+	require.Equal(s.t, 1, result.Moved)
 }
 
 // find calls between, if set, between the pages of the search.
@@ -96,6 +106,7 @@ func TestFindFollowsAJobThroughAnotherNode(t *testing.T) {
 				for range 2 {
 					s.settle("t", private.OpReject)
 					s.expect("a", cluster.FateDead)
+					s.awaitLetter()
 					s.redrive()
 					s.expect("a", cluster.FateWaiting)
 				}
@@ -149,6 +160,7 @@ func TestFindNeverTakesAMovingJobForFinished(t *testing.T) {
 					step := func() {
 						if page == dies {
 							s.settle("t", private.OpReject)
+							s.awaitLetter()
 						}
 						if page == returns {
 							s.redrive()
