@@ -58,7 +58,7 @@ func (c *Client) FindJobs(ctx context.Context, topic string, f MessageFilter) (f
 		return found, err
 	}
 	_, err = c.do(ctx, call{
-		method: http.MethodGet, path: topicPath(topic, "/messages/find"), query: q.String(),
+		method: http.MethodGet, path: topicPath(topic, "/jobs"), query: q.String(),
 		wait: searchWait, want: http.StatusOK, into: jsonResponse{&found},
 	})
 	return found, err
@@ -76,7 +76,7 @@ func (c *Client) CancelJob(ctx context.Context, topic, id string) error {
 		return err
 	}
 	_, err = c.do(ctx, call{
-		method: http.MethodPost, path: topicPath(topic, "/messages/cancel"), query: q.String(),
+		method: http.MethodPost, path: topicPath(topic, "/jobs/cancel"), query: q.String(),
 		wait: searchWait, want: http.StatusNoContent,
 	})
 	return err

@@ -26,8 +26,8 @@ func (s *Server) openMessageRoutes() []route {
 	routes := []route{
 		{"GET " + messagesPath, s.listMessages},
 		{"GET " + messagesPath + "/{name}", s.showMessage},
-		{"GET " + messagesPath + "/find", s.withLongDeadline(s.findJobs)},
-		{"POST " + messagesPath + "/cancel", s.withLongDeadline(s.cancelJob)},
+		{"GET /v1/topics/{topic}/jobs", s.withLongDeadline(s.findJobs)},
+		{"POST /v1/topics/{topic}/jobs/cancel", s.withLongDeadline(s.cancelJob)},
 	}
 	for _, v := range []private.Verb{private.VerbDelete, private.VerbRun, private.VerbDeadLetter, private.VerbRedrive} {
 		act := func(x *exchange) error { return x.actOnMessages(v) }

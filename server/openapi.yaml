@@ -277,7 +277,7 @@ paths:
           description: The message with its whole payload.
           content: {application/json: {schema: {$ref: "#/components/schemas/OpenMessage"}}}
         default: {$ref: "#/components/responses/Error"}
-  /v1/topics/{topic}/messages/find:
+  /v1/topics/{topic}/jobs:
     parameters: [{$ref: "#/components/parameters/topic"}]
     get:
       operationId: findJobs
@@ -292,7 +292,7 @@ paths:
           description: The jobs, which may be none, and what was searched.
           content: {application/json: {schema: {$ref: "#/components/schemas/Findings"}}}
         default: {$ref: "#/components/responses/Error"}
-  /v1/topics/{topic}/messages/cancel:
+  /v1/topics/{topic}/jobs/cancel:
     parameters: [{$ref: "#/components/parameters/topic"}]
     post:
       operationId: cancelJob

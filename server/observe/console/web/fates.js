@@ -11,7 +11,7 @@ const row = (job) => make("div", { class: "fate" },
   make("span", { class: "dim" }, [job.note, job.failures && plural(job.failures, "failure"),
     job.due_in_ms && (job.state === "running" ? "expires in " : "due in ") + span(job.due_in_ms / 1000),
     `stored in ${job.topic} ${span(Math.max(job.age_ms / 1000, 1))} ago`].filter((x) => x).join(" · ")),
-  job.last_error && make("span", { class: "bad" }, job.last_error));
+  job.last_error && make("span", { class: "error" }, job.last_error));
 
 // showFates follows the filter of the open messages. It shows nothing unless that has an ID or a key.
 export async function showFates(topic, { id, key }) {
@@ -21,7 +21,7 @@ export async function showFates(topic, { id, key }) {
     at("fates").replaceChildren(make("h3", {}, id ? "What became of it" : "What became of its jobs"), ...children);
   show(note("Searching…"));
   try {
-    const { jobs, searched, gaps } = JSON.parse(await request(path(topic, "/messages/find"), id ? { id } : { key }));
+    const { jobs, searched, gaps } = JSON.parse(await request(path(topic, "/jobs"), id ? { id } : { key }));
     show(...jobs.map(row), ...gaps.map((gap) => note(`Incomplete: ${gap}.`, "bad")),
       note((jobs.length ? "" : "No job was found. ") + searched));
   } catch (err) {
