@@ -233,7 +233,7 @@ export function pause(topic) {
   const [verb, route, text] = topic.delivery_paused
     ? ["Resume", "/resume", `Consumers receive its messages again, starting with the ${number(topic.waiting)} waiting.`]
     : ["Pause", "/pause", "Consumers receive no more of its messages until it is resumed. Produces and acks still work" +
-      (topic.retention_ms && topic.expires ? ", and retention still removes old messages." : ".")];
+      (topic.settings.retention_ms && topic.expires ? ", and retention still removes old messages." : ".")];
   return dialog({
     title: `${verb} ${topic.name}`, verb, text, fields: [], ready: () => true,
     async act() {

@@ -12,9 +12,9 @@ const unknownErrors = "Some failed messages have no known error, and are left ou
 
 // The tabs, and whether a topic can have such messages.
 const tabs = [
-  ["", "All", () => true], ["ready", "Ready", () => true], ["delayed", "Delayed", (t) => t.tracked],
-  ["retrying", "Retrying", (t) => t.tracked], ["leased", "Leased", () => true],
-  ["blocked", "Behind a key", (t) => t.ordered], ["dying", "Dying", (t) => t.max_deliveries],
+  ["", "All", () => true], ["ready", "Ready", () => true], ["delayed", "Delayed", (t) => t.settings.tracked],
+  ["retrying", "Retrying", (t) => t.settings.tracked], ["leased", "Leased", () => true],
+  ["blocked", "Behind a key", (t) => t.settings.ordered], ["dying", "Dying", (t) => t.settings.max_deliveries],
 ];
 
 // The actions, by route: the right that each needs, and the messages that it is offered for.
@@ -25,11 +25,11 @@ const actions = {
   },
   run: {
     label: "Run now", verb: "Run", done: "Made due:", right: "purge",
-    suits: (t, state) => t.tracked && !t.takes_dead_letters && state !== "blocked" && state !== "dying",
+    suits: (t, state) => t.settings.tracked && !t.takes_dead_letters && state !== "blocked" && state !== "dying",
     text: "This ends a message's delay or backoff, and puts it first in its partition.",
   },
   "dead-letter": {
-    label: "Dead-letter", done: "Dead-lettered", right: "purge", suits: (t, state) => t.max_deliveries && state !== "dying",
+    label: "Dead-letter", done: "Dead-lettered", right: "purge", suits: (t, state) => t.settings.max_deliveries && state !== "dying",
     text: "A message goes to the dead-letter topic with its last error, and can be redriven from there.",
   },
   delete: {
