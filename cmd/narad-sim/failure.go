@@ -5,10 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime/debug"
-	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -161,6 +158,9 @@ func single(f flags) int {
 		return v.write(os.Stdout)
 	}
 	kind := kindOf(r.Err)
+	if check := campaign.CauseOf(r.Err).Check; check != "" {
+		kind += " (" + check + ")"
+	}
 	if f.hunt {
 		kind += " caught " + planted
 	}
@@ -175,28 +175,3 @@ func writeCase(c campaign.Case, path string) error {
 	}
 	return os.WriteFile(path, b.Bytes(), 0o644)
 }
-
-// commit names the source of this binary, on which the run of a seed depends. "go run" does not
-// stamp it, but works only in the checkout.
-var commit = sync.OnceValue(func() string {
-	stamp := map[string]string{}
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			stamp[s.Key] = s.Value
-		}
-	}
-	revision, modified := stamp["vcs.revision"], stamp["vcs.modified"] == "true"
-	if revision == "" {
-		// The second argument fails in any other repository.
-		out, err := exec.Command("git", "rev-parse", "HEAD", "HEAD:cmd/narad-sim").Output()
-		if err != nil {
-			return "unknown"
-		}
-		revision, modified = string(out), exec.Command("git", "diff", "--quiet", "HEAD").Run() != nil
-	}
-	revision = revision[:min(len(revision), 12)]
-	if modified {
-		revision += "-dirty"
-	}
-	return revision
-})

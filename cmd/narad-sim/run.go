@@ -157,6 +157,7 @@ func (f *runFlags) run() int {
 			return cannotRun(err)
 		case err != nil: // it must not hide the verdicts of the others
 			cannotRun(err)
+			v.what = f.file
 			v.fail("", "it cannot be played")
 			failure = &junitFailure{"it cannot be played", err.Error()}
 		}
