@@ -18,7 +18,8 @@ const ownScanTime = 20 * time.Second
 
 var (
 	errNoOwnJob = private.WithText("no job that you have produced with this ID is waiting: "+
-		"it has finished, is dead, was deleted, or never existed", private.ErrNotOpen)
+		"it has finished, is dead, was deleted or never existed, or else it was restored from a "+
+		"backup, and only the purge grant can remove it", private.ErrNotOpen)
 	errOwnRunning = private.WithText("the job is running, so it cannot be cancelled", private.ErrLeased)
 	errHasCopies  = private.WithText("the job cannot be cancelled, because the topic's children "+
 		"would still run their copies", private.ErrWrongState)
