@@ -18,6 +18,7 @@ import (
 
 const (
 	messagesPath = "/v1/topics/{topic}/messages"
+	jobsPath     = "/v1/topics/{topic}/jobs"
 	// maxNamesBody has room for private.MaxNamed names.
 	maxNamesBody = 128 << 10
 )
@@ -26,8 +27,8 @@ func (s *Server) openMessageRoutes() []route {
 	routes := []route{
 		{"GET " + messagesPath, s.listMessages},
 		{"GET " + messagesPath + "/{name}", s.showMessage},
-		{"GET /v1/topics/{topic}/jobs", s.withLongDeadline(s.findJobs)},
-		{"POST /v1/topics/{topic}/jobs/cancel", s.withLongDeadline(s.cancelJob)},
+		{"GET " + jobsPath, s.withLongDeadline(s.findJobs)},
+		{"POST " + jobsPath + "/cancel", s.withLongDeadline(s.cancelJob)},
 	}
 	for _, v := range []private.Verb{private.VerbDelete, private.VerbRun, private.VerbDeadLetter, private.VerbRedrive} {
 		act := func(x *exchange) error { return x.actOnMessages(v) }

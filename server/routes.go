@@ -39,7 +39,7 @@ func (s *Server) newMux() *http.ServeMux {
 // changesMetadata reports whether a route is neither a read nor part of the data plane.
 func changesMetadata(pattern string) bool {
 	dataPlane := slices.Contains(hotPatterns[:], pattern) || pattern == patternRedrive ||
-		strings.Contains(pattern, messagesPath)
+		strings.Contains(pattern, messagesPath) || strings.Contains(pattern, jobsPath)
 	return !dataPlane && !strings.HasPrefix(pattern, "GET ")
 }
 
