@@ -140,6 +140,8 @@ var examples = map[string][]string{
 	"redrive": {"narad redrive jobs-dead", "narad redrive jobs-dead --to jobs-v2 --max 10"},
 	"bench":   {"narad bench --count 100000 --batch 100 --consume"},
 	"apply":   {"narad apply -f topics.yaml --dry-run", "narad apply -f topics.yaml"},
+	"backup":  {"narad backup backups/monday"},
+	"restore": {"narad restore backups/monday"},
 
 	"message":             {"narad message ls jobs --state retrying", "narad message rm jobs --id reminder-17"},
 	"message ls":          {"narad message ls jobs --state retrying", "narad message ls jobs-dead --error timeout"},

@@ -126,7 +126,7 @@
 //
 // Statistics:
 //   - without opening anything: [Partition.View], [Partition.CommittedAt], [Partition.Blockers],
-//     [Partition.WaitingKeys], [Shared.QueueStates]
+//     [Partition.WaitingKeys], [Partition.Startable], [Shared.QueueStates]
 //   - from the files: [Partition.LoadStats], [Partition.Status], [Partition.Stats],
 //     [Partition.Count], [Partition.CountExpired], [Partition.OldestReturned]
 //
