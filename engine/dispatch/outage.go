@@ -152,7 +152,10 @@ func (d *Dispatcher) toProbe(at Address, o *outage) Destination {
 	}
 	dest, err := d.route(at)
 	if err != nil || d.now() >= o.probedAt.Add(probation) {
-		d.endOutage(at) // the partition is gone, or has passed its probation
+		// The partition is gone, or has passed its probation. But probes carry no records, so those
+		// that it may have stored can still be waiting for their retry.
+		d.doubtBelow = max(d.doubtBelow, o.doubtBelow)
+		d.endOutage(at)
 		return nil
 	}
 	return dest

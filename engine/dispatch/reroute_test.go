@@ -479,6 +479,23 @@ func TestDoubtOutlastsGrowth(t *testing.T) {
 	})
 }
 
+// probes can end an outage while its spill log waits to retry. The next outage must still ask
+// the partition for a message that it may have stored in the first.
+func TestDoubtOutlastsProbation(t *testing.T) {
+	withOverdueCall(t, func(r *rig, silent *target, o *outage) {
+		at := silent.Address()
+		r.d.mu.Lock()
+		o.doubtBelow, o.probedAt = 7, r.env.Now().Add(-probation)
+		r.d.mu.Unlock()
+		require.Nil(t, r.d.toProbe(at, o))
+
+		r.d.mu.Lock()
+		next := r.d.noteFailure(at, r.env.Now(), ErrNotStored).doubtBelow
+		r.d.mu.Unlock()
+		require.EqualValues(t, 7, next)
+	})
+}
+
 // a sibling that may have a spilled message is checked, however long the spill log waits, and
 // even if the first check fails.
 func TestSpillLogRemembersItsReroute(t *testing.T) {
