@@ -31,7 +31,7 @@ type FoundJob struct {
 	State JobState `json:"state"`
 	Note  string   `json:"note,omitempty"` // qualifies State, for people
 
-	Topic     string `json:"topic"` // the topic, or its dead-letter topic
+	Topic     string `json:"topic"` // the topic, its dead-letter topic, or its parent
 	Name      string `json:"name"`  // as in an [OpenMessage]
 	ID        string `json:"id,omitempty"`
 	AgeMs     int64  `json:"age_ms"`    // since the message was stored

@@ -35,9 +35,17 @@ var (
 	errMarkedDead   = errors.New("it is down")
 )
 
-// AwaitCopiesWith sets the function that waits briefly for a child to copy what its parent has, and
-// reports whether it has. It must be called before Start.
-func (n *Node) AwaitCopiesWith(await func(child string) bool) { n.awaitCopies = await }
+// Copier copies the messages of parents to their children.
+type Copier interface {
+	// AwaitCopies waits briefly for a child to copy what its parent has, and reports whether it has.
+	AwaitCopies(child string) bool
+	// Cursors returns the first offset that a child has not copied, for each partition of its
+	// parent that could be asked.
+	Cursors(child string) map[int32]int64
+}
+
+// SetCopier must be called before Start.
+func (n *Node) SetCopier(c Copier) { n.copier = c }
 
 // awaitArrivals waits briefly for the messages that are on their way to a topic, and returns the
 // partitions that may still lack some. omissions is as in [MessagePage].
@@ -47,11 +55,11 @@ func (n *Node) awaitArrivals(r ListRequest, partitions int32) (late []SkippedPar
 		late = append(late, SkippedPartition{p, errSpilled})
 	}
 	parent := n.State().Parent(r.Topic)
-	if parent == "" || n.awaitCopies == nil {
+	if parent == "" || n.copier == nil {
 		return late, omissions
 	}
 	spilled, ofParent := n.flushEverywhere(flushRequest{parent, r.Complete})
-	if !n.awaitCopies(r.Topic) || len(spilled) > 0 {
+	if !n.copier.AwaitCopies(r.Topic) || len(spilled) > 0 {
 		for p := range partitions {
 			late = append(late, SkippedPartition{p, errUncopied})
 		}

@@ -63,7 +63,7 @@ func (f *finder) conclude(cut time.Duration) Findings {
 		chains[index[s.job]] = append(chains[index[s.job]], s)
 	}
 
-	var jobs []Job
+	jobs := f.stillPending()
 	for _, chain := range chains {
 		before := len(jobs)
 		for _, s := range chain { // several are open while the job moves, or after a crash
@@ -215,8 +215,28 @@ func (f *finder) describeSearch(cut time.Duration, jobs []Job) string {
 	if f.moreOpen {
 		text += ` More jobs may be open; "narad message ls" lists all.`
 	}
+	if f.morePending {
+		text += " More jobs may wait in its parent."
+	}
 	if source.Tracked && slices.ContainsFunc(jobs, func(j Job) bool { return j.Fate == FateFinished }) {
 		text += " A job also looks finished if its dead letter was purged, or is in a former dead-letter topic."
 	}
-	return text
+	return text + f.describeChildren()
+}
+
+// describeChildren says where else to look. A parent often has no workers, so that its jobs seem to
+// wait forever while their copies are done.
+func (f *finder) describeChildren() string {
+	var children []string
+	for _, link := range f.n.State().Children(f.Topic) {
+		if link.Remote != nil {
+			link.Child += " (in another cluster)"
+		}
+		children = append(children, link.Child)
+	}
+	if len(children) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" The children of %s run their own copies; look for those in %s.",
+		f.Topic, strings.Join(children, ", "))
 }

@@ -24,7 +24,8 @@ import (
 //
 //  1. Mark the end of each partition, and read backwards from there for a while.
 //  2. Ask which of those messages are open.
-//  3. Have every node pass on what it has accepted, and list the open messages, however old.
+//  3. Have every node pass on what it has accepted, and list the open messages, however old. In a
+//     child, also read what it has yet to copy from its parent (named_pending.go).
 //  4. Read what has been stored since the marks.
 //
 // If step 2 finds a message settled, its successor was accepted before step 3, and so step 1 or 4
@@ -52,7 +53,7 @@ type FindRequest struct {
 	Topic string
 	ID    string
 	Key   []byte
-	// MayRead reports whether the search may include the topic's dead-letter topic.
+	// MayRead reports whether the search may include the topic's dead-letter topic, or its parent.
 	MayRead func(topic string) bool
 	// Interrupted is called between pages. An error ends the search, which returns it.
 	Interrupted func() error
@@ -118,6 +119,10 @@ type finder struct {
 	byName    map[sightingKey]*sighting
 	deletions int
 
+	lacksCopies bool // the topic has yet to copy messages from its parent
+	pending     []pendingJob
+	morePending bool
+
 	gaps     []Gap
 	doubtful bool // a gap may hide the successor of a message
 	moreOpen bool
@@ -148,6 +153,11 @@ func (n *Node) FindJobs(r FindRequest) (Findings, error) {
 			return Findings{}, err
 		}
 	}
+	if f.lacksCopies {
+		if err := f.readPending(f.topics[0]); err != nil {
+			return Findings{}, err
+		}
+	}
 	for _, t := range f.topics {
 		f.readSinceMarks(t)
 	}
@@ -167,9 +177,9 @@ func (f *finder) chooseTopics() error {
 	case f.ID != "" && !t.Tracked:
 		return errNoIDs(t.Name)
 	}
-	f.addTopic(t, "")
+	f.topics = append(f.topics, f.newTopic(t, ""))
 	if dead, linked := f.n.State().Topic(t.DeadLetterTopic); linked && f.MayRead(dead.Name) {
-		f.addTopic(dead, t.Name)
+		f.topics = append(f.topics, f.newTopic(dead, t.Name))
 	} else if linked {
 		f.doubt("the dead-letter topic was not searched, because you lack its consume grant", nil)
 	}
@@ -181,7 +191,7 @@ func errNoIDs(topic string) error {
 	return private.WithText(text, engine.ErrNotTracked)
 }
 
-func (f *finder) addTopic(info metastore.Topic, source string) {
+func (f *finder) newTopic(info metastore.Topic, source string) *searchedTopic {
 	t := &searchedTopic{Topic: info, takeovers: f.n.takeovers(info.Name)}
 	t.filter = private.MessageFilter{ID: f.ID, Key: f.Key, Source: source}
 	for p := range info.Partitions {
@@ -190,7 +200,7 @@ func (f *finder) addTopic(info metastore.Topic, source string) {
 			stretch: firstStretch, deleted: map[int64]bool{},
 		})
 	}
-	f.topics = append(f.topics, t)
+	return t
 }
 
 // doubt notes a gap because of which no job counts as finished.
@@ -249,8 +259,8 @@ func (f *finder) see(t *searchedTopic, m *private.OpenMessage, asked env.Instant
 		s.failures, s.lastError = a.DeadLetter.Failures, a.DeadLetter.Error
 	}
 	switch {
-	case a.ID != "": // an ID can be used again, but a dead letter and a redrive keep the time too
-		s.job = fmt.Sprint(a.SentMs, " ", a.ID)
+	case a.ID != "":
+		s.job = jobWithID(a.ID, a.SentMs)
 	case len(f.topics) > 1: // it was produced before the topic was tracked
 		s.job = fmt.Sprint("payload ", m.Size, " ", string(m.Payload))
 	default:
@@ -259,6 +269,10 @@ func (f *finder) see(t *searchedTopic, m *private.OpenMessage, asked env.Instant
 	f.byName[key], f.sightings = s, append(f.sightings, s)
 	return s
 }
+
+// jobWithID identifies a job. An ID can be used again, but a dead letter, a redrive and a child's
+// copy keep the time too.
+func jobWithID(id string, sentMs int64) string { return fmt.Sprint(sentMs, " ", id) }
 
 // setOpen records that m, the message of s, is open.
 func (s *sighting) setOpen(m *private.OpenMessage) {
@@ -330,15 +344,10 @@ func (f *finder) readStretch(p *searchedPart, until env.Instant) {
 func (f *finder) readStored(p *searchedPart, from, end int64, until env.Instant) bool {
 	for f.n.env.Now() < until {
 		asked := f.n.env.Now()
-		page, ok := f.ask(p, private.ListQuery{
-			From: from, End: end, Filter: p.in.filter, Limit: private.MaxNamed,
-			Complete: true, Settled: true, Deletions: true,
-		})
+		q := private.ListQuery{From: from, End: end, Limit: private.MaxNamed, Deletions: true}
+		page, ok := f.readPage(p, q)
 		if !ok {
 			return false
-		}
-		if page.Corrupt > 0 {
-			f.doubt(fmt.Sprintf("partition %d of %s has corrupt records", p.at.Partition, p.at.Topic), nil)
 		}
 		for i := range page.Messages {
 			m := &page.Messages[i]
@@ -353,6 +362,16 @@ func (f *finder) readStored(p *searchedPart, from, end int64, until env.Instant)
 		}
 	}
 	return false
+}
+
+// readPage is ask for the matching messages, open or not.
+func (f *finder) readPage(p *searchedPart, q private.ListQuery) (_ private.ListResult, ok bool) {
+	q.Filter, q.Complete, q.Settled = p.in.filter, true, true
+	page, ok := f.ask(p, q)
+	if page.Corrupt > 0 {
+		f.doubt(fmt.Sprintf("partition %d of %s has corrupt records", p.at.Partition, p.at.Topic), nil)
+	}
+	return page, ok
 }
 
 // keepLatestJobs forgets all but the latest maxJobs jobs. It returns the age of the latest that it
@@ -393,10 +412,10 @@ func (f *finder) listOpen(t *searchedTopic) error {
 			f.see(t, &page.Messages[i], f.n.env.Now()).setOpen(&page.Messages[i])
 		}
 		for _, s := range page.Skipped {
-			if s.Err == errUncopied { // neither a dead letter nor a redrive comes from a parent
-				f.noteGap(t.Name+" may lack jobs", s.Err)
-			} else {
+			if s.Err != errUncopied {
 				f.skipPartition(t.Name, s.Partition, s.Err)
+			} else if t == f.topics[0] { // its dead letters do not come from a parent
+				f.lacksCopies = true
 			}
 		}
 		for _, omission := range page.Omissions {
@@ -438,7 +457,8 @@ func (n *Node) scanOpen(
 }
 
 // readSinceMarks is step 4. A busy key has ever more jobs, so a search by key drops those that have
-// just begun, unless step 3 has seen them open.
+// just begun, unless step 3 has seen them open. A child keeps some, which may have waited in its
+// parent.
 func (f *finder) readSinceMarks(t *searchedTopic) {
 	known := len(f.sightings)
 	jobs := map[string]bool{}
@@ -450,8 +470,13 @@ func (f *finder) readSinceMarks(t *searchedTopic) {
 			f.doubt(t.Name+" has got messages faster than they could be searched", nil)
 		}
 	}
+	begun := 0
 	late := slices.DeleteFunc(f.sightings[known:], func(s *sighting) bool {
-		return f.ID == "" && s.isOriginal() && !jobs[s.job]
+		if f.ID != "" || !s.isOriginal() || jobs[s.job] {
+			return false
+		}
+		begun++
+		return !f.lacksCopies || begun > maxJobs
 	})
 	f.sightings = f.sightings[:known+len(late)]
 	f.askStates(late[:min(len(late), maxJobs)])

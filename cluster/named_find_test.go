@@ -11,6 +11,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/internal/metastore"
 	"narad/sim/simcluster"
 )
 
@@ -175,6 +176,77 @@ func TestFindNeverTakesAMovingJobForFinished(t *testing.T) {
 					}
 					s.settle("t", private.OpAck)
 				}
+			}
+		})
+	})
+}
+
+// openDelayChild makes "t" a child of "orders", and returns the parent.
+func (s shop) openDelayChild(delay time.Duration) metastore.Topic {
+	parent, err := s.CreateTopic(engine.TopicSpec{Name: "orders", Tracked: true})
+	require.NoError(s.t, err)
+	child, err := s.Topic("t")
+	require.NoError(s.t, err)
+	require.NoError(s.t, s.Fanout.Attach(parent, child, delay.Milliseconds()))
+	return parent
+}
+
+func (s shop) order(id string) {
+	m := engine.Message{Topic: "orders", ID: id, Key: []byte(id), Payload: []byte("x")}
+	require.NoError(s.t, s.Produce(m))
+}
+
+func TestFindInADelayChild(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		inShop(t, openShop(c, engine.TopicSpec{}), func(s shop) {
+			parent := s.openDelayChild(time.Minute)
+			s.order("a")
+			found := s.find("a", nil)
+			require.Empty(t, found.Gaps)
+			require.Equal(t, []cluster.Fate{cluster.FateDelayed}, fatesOf(found))
+			require.InDelta(t, time.Minute, found.Jobs[0].DueIn, float64(5*time.Second))
+
+			// Another job that is pending casts no doubt on this one.
+			s.settle("t", private.OpAck)
+			s.order("b")
+			require.Empty(t, s.find("a", nil).Gaps)
+			s.expect("a", cluster.FateFinished)
+
+			found, err := s.FindJobs(cluster.FindRequest{
+				Topic: "t", ID: "b", MayRead: func(topic string) bool { return topic != "orders" },
+				Interrupted: func() error { return nil },
+			})
+			require.NoError(t, err)
+			require.Empty(t, found.Jobs)
+			require.Len(t, found.Gaps, 1)
+
+			require.NoError(t, s.Fanout.SetPause(parent, "t", metastore.Pause{Paused: true}))
+			s.Env().Sleep(2 * time.Minute)
+			s.expect("b", cluster.FateWaiting)
+		})
+	})
+}
+
+func TestFindSeesAJobOnceThatIsCopiedMeanwhile(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		inShop(t, openShop(c, engine.TopicSpec{}), func(s shop) {
+			s.openDelayChild(30 * time.Second)
+			for copied, pages := 0, 1; copied < pages; copied++ {
+				id := s.NewMessageID()
+				s.order(id)
+				pages = 0
+				found, err := s.FindJobs(cluster.FindRequest{
+					Topic: "t", Key: []byte(id), MayRead: func(string) bool { return true },
+					Interrupted: func() error {
+						if pages++; pages-1 == copied {
+							s.Env().Sleep(time.Minute)
+						}
+						return nil
+					},
+				})
+				require.NoError(t, err)
+				require.Len(t, found.Jobs, 1, "page %d", copied)
+				s.settle("t", private.OpAck)
 			}
 		})
 	})

@@ -283,7 +283,7 @@ paths:
       operationId: findJobs
       tags: [messages]
       summary: Say what became of a job
-      description: It searches the topic and its dead-letter topic, and needs the consume grant on both. Give an `id`, a `key` or both. In large topics it can take about 20 s.
+      description: It searches the topic, its dead-letter topic and what a child has yet to copy from its parent, and needs the consume grant on each. Give an `id`, a `key` or both. In large topics it can take about 20 s.
       parameters:
         - {name: id, in: query, schema: {type: string}}
         - {name: key, in: query, schema: {type: string}}
@@ -1194,7 +1194,7 @@ components:
       properties:
         state: {type: string, enum: [waiting, delayed, running, retrying, dead, finished, deleted, unknown]}
         note: {type: string, description: "For people: what qualifies the state."}
-        topic: {type: string, description: The topic or its dead-letter topic.}
+        topic: {type: string, description: "The topic, its dead-letter topic, or its parent."}
         name: {type: string, description: The name of the message in that topic.}
         id: {type: string}
         age_ms: {type: integer, format: int64, description: Since the message was committed to its partition.}

@@ -87,6 +87,24 @@ func (f *Fanout) AwaitCopies(child string) bool {
 	return true
 }
 
+// Cursors returns the first offset that a child has not copied, for each partition of its parent
+// that some node has reported.
+func (f *Fanout) Cursors(child string) map[int32]int64 {
+	state := f.store.State()
+	parent, _ := state.Topic(state.Parent(child))
+	link, attached := state.Link(parent.Name, child)
+	if !attached {
+		return nil
+	}
+	next := map[int32]int64{}
+	for _, p := range f.partitionStatus(parent) {
+		if p != nil {
+			next[p.Partition] = progressOf(link, p).Next
+		}
+	}
+	return next
+}
+
 // hurry has a parent's feeds copy at once, and describes its partitions a moment later.
 func (f *Fanout) hurry(parent metastore.Topic) []*Partition {
 	_, _ = f.askAll(hurryQuery, parent, noLingerFor) // a node that misses it lingers as usual

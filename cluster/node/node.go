@@ -47,7 +47,7 @@ func Open(dir string, o Options) (*Node, error) {
 	})
 	n.Remotes.Start(n.Fanout)
 	member.ReportStalledChildren(n.Remotes.Stalled)
-	member.AwaitCopiesWith(n.Fanout.AwaitCopies)
+	member.SetCopier(n.Fanout)
 	if !member.SingleNode() {
 		o.Move.FinalCursors = n.Fanout.FinalCursors
 		n.mover = move.Start(member, o.Move)

@@ -23,7 +23,7 @@ latest comes first. You need the consume grant on both topics.
 
 Open jobs are found however old they are. For the others it reads back for a few seconds, and says
 how far it got. It exits with status 1 if it finds no job, or could not search a part of a topic.`,
-		Args: args(1, 1, "the name of one topic"),
+		Args: topicOfJob,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if id == "" && key == "" {
 				return usagef("give the job's --id or --key")
@@ -56,6 +56,15 @@ how far it got. It exits with status 1 if it finds no job, or could not search a
 	return cmd
 }
 
+// topicOfJob accepts the name of one topic. A second argument is most likely the job's ID.
+func topicOfJob(cmd *cobra.Command, names []string) error {
+	if len(names) == 2 && !cmd.Flags().Changed("id") {
+		return usagef("give the job's ID with a flag: %s %s --id %s",
+			cmd.CommandPath(), quoteIfNeeded(names[0]), quoteIfNeeded(names[1]))
+	}
+	return args(1, 1, "the name of one topic")(cmd, names)
+}
+
 func (a *app) printFindings(found client.Findings) error {
 	t := a.table()
 	if len(found.Jobs) > 0 {
@@ -80,7 +89,7 @@ func (a *app) messageCancelCommand() *cobra.Command {
 		Short: "Cancel a waiting job that you have produced",
 		Long: `Delete the job that your user has produced with an ID, unless it is running. That frees the ID. You
 need only the produce grant. A topic with children refuses, because they would run their copies.`,
-		Args: args(1, 1, "the name of one topic"),
+		Args: topicOfJob,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if id == "" {
 				return usagef("give the job's --id")

@@ -9,19 +9,21 @@ import (
 )
 
 // FindJobs says what became of the jobs that have an ID, a key, or both. It needs the consume
-// grant, and searches the dead-letter topic only if the user has the grant on that too.
+// grant, and searches the dead-letter topic and the parent only if the user has it on those too.
 func (c *Call) FindJobs(topic, id string, key []byte) (cluster.Findings, error) {
 	if err := c.admitList(topic, pageMemory); err != nil {
 		return cluster.Findings{}, err
 	}
-	mayRead := func(dead string) bool {
-		c.named = append(c.named, dead)
-		return c.May(auth.Consume, dead, "")
+	mayRead := func(other string) bool {
+		c.named = append(c.named, other)
+		return c.May(auth.Consume, other, "")
 	}
 	found, err := c.b.queue.FindJobs(cluster.FindRequest{
 		Topic: topic, ID: id, Key: key, MayRead: mayRead, Interrupted: c.interrupted,
 	})
-	for i, gap := range found.Gaps { // one may name a parent
+	// The texts may name a parent or its children.
+	found.Searched = c.hideNames(found.Searched, nil, topic)
+	for i, gap := range found.Gaps {
 		found.Gaps[i].Text = c.hideNames(gap.Text, nil, topic)
 	}
 	return found, err
