@@ -37,6 +37,28 @@ type TopicSpec struct {
 	Replicas int `json:"replicas,omitempty"`
 	Retry
 	Limits
+	Scheduling
+}
+
+// Scheduling gives a topic a message at fixed times. It makes the topic tracked, and setting it
+// needs the right to produce. A child cannot have a schedule.
+//
+// Each occurrence is produced once, and never early. After an outage only the latest is. The
+// message's ID is "schedule-" and the occurrence in UTC, and its header scheduled-for has the
+// occurrence in the schedule's zone.
+type Scheduling struct {
+	Schedule string `json:"schedule,omitempty"`  // a cron expression, such as "30 2 * * mon-fri"
+	TimeZone string `json:"time_zone,omitempty"` // an IANA name; default UTC
+	// SchedulePayload is at most 16 KiB of UTF-8; default "{}".
+	SchedulePayload string `json:"schedule_payload,omitempty"`
+}
+
+// Runs says how far a schedule has got. Its times have the zone's offset, and are zero for never.
+type Runs struct {
+	LastRun time.Time `json:"last_run,omitzero"` // the occurrence that was last produced
+	NextRun time.Time `json:"next_run,omitzero"` // in the past while the schedule is overdue
+	// MissedAt is when an occurrence was last given up, because a later one was due.
+	MissedAt time.Time `json:"missed_at,omitzero"`
 }
 
 // Limits decide when a due message may be leased. They hold for all consumers together. All fields
@@ -140,6 +162,10 @@ type TopicPatch struct {
 	// VisibilityMs can change only if the topic is tracked, or becomes so.
 	VisibilityMs *int64 `json:"visibility_timeout_ms,omitempty"`
 	LimitsPatch
+	// These are the fields of [Scheduling]. "" removes the schedule, or selects the default.
+	Schedule        *string `json:"schedule,omitempty"`
+	TimeZone        *string `json:"time_zone,omitempty"`
+	SchedulePayload *string `json:"schedule_payload,omitempty"`
 
 	// The remaining fields are those of [Retry].
 
@@ -176,6 +202,8 @@ type Topic struct {
 	Schema        json.RawMessage `json:"schema,omitempty"`
 	Retry
 	Limits
+	Scheduling
+	Runs // only [Client.Topic] sets it
 	// DeliveryPaused is set between [Client.PauseTopic] and [Client.ResumeTopic].
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	// LinkPaused is set in a child between [Client.Pause] and [Client.Resume].

@@ -44,7 +44,8 @@
 //	C5  An ack that fails with ErrUnavailable was not applied, and never will be.
 //	C6  A member is removed only if it owns no partition and has no seat in a group. A live member
 //	    must also have dispatched all the messages that it has accepted.
-//	C7  No decision compares the clocks of two nodes.
+//	C7  No decision compares the clocks of two nodes. A schedule asks only how many of them have
+//	    reached a time.
 //
 // # Reading order
 //

@@ -262,6 +262,15 @@ groups:
           summary: >-
             Nearly all deliveries of the topic fail. `narad message ls TOPIC --state retrying` shows
             the errors.
+      - alert: A scheduled run was missed
+        expr: 'max by (topic) (narad_topic_problem{problem="missed_run"}) == 1'
+        for: 0s
+        labels: {severity: ticket}
+        annotations:
+          summary: >-
+            Run `narad topic info`. The run is more than a minute overdue, or an outage has lasted
+            until the next one. If a skipped run is needed, produce it by hand.
+          runbook: docs/guides/schedules.md
       - alert: A job has been running for an hour
         expr: 'max by (topic) (narad_topic_problem{problem="long_job"}) == 1'
         for: 0s

@@ -2,7 +2,9 @@ package engine
 
 import (
 	"narad/engine/private"
+	"narad/engine/schedule"
 	"narad/env"
+	"time"
 )
 
 // PartitionStats is the current state of a partition, as returned by [Engine.Stats].
@@ -38,6 +40,9 @@ func (e *core) Describe(name string) (private.TopicView, error) {
 		Parked:     t.waiting.Live(),
 		Placed:     t.placed.Load(),
 		Partitions: make([]private.PartitionView, len(parts)),
+	}
+	if v.Topic.Schedule != "" {
+		v.Schedule = new(schedule.StatusOf(e.meta.State(), name, time.UnixMilli(e.env.Wall().UnixMilli())))
 	}
 	if v.Topic.MaxSizeBytes > 0 {
 		v.EstimatedBytes = t.size.estimate()

@@ -33,6 +33,8 @@ type Topic struct {
 	Rate        Rate
 	Burst       time.Duration // 0 means the default
 
+	Schedule, TimeZone, SchedulePayload string // empty means none, or the default
+
 	// The fields below are zero in a plain topic.
 
 	Fair           bool
@@ -169,6 +171,16 @@ type TopicSpec struct {
 	// itself, and fails with [ErrUnavailable] while that is unavailable. Ordered implies
 	// DurableLeases. It cannot be changed, and neither can the topic's Partitions.
 	Ordered bool
+
+	// Schedule is a cron expression of five fields, such as "30 2 * * mon-fri". While the engine is
+	// open, the topic gets one message for each of its occurrences, and never early. After an outage
+	// it gets only the latest. The message has an ID that begins with [ScheduleIDPrefix], and the
+	// header [ScheduleHeader]. No size limit refuses it. Schedule implies Tracked.
+	Schedule string
+	// TimeZone is the schedule's IANA zone; default UTC. Unless the expression matches every hour, a
+	// time that summer time repeats occurs once, and one that it skips occurs at the change.
+	TimeZone        string
+	SchedulePayload string // at most 16 KiB of UTF-8; default "{}"
 
 	// Properties and Tags are stored with a tracked topic, and mean nothing to the engine. The SQS
 	// front keeps a queue's attributes and tags in them. Each has at most 50 entries of UTF-8, with
@@ -326,7 +338,7 @@ func (s TopicSpec) unchecked() metastore.Topic {
 		t.Replicas = metastore.ReplicationFactor
 	}
 	t.Fair = t.Fair || s.needsFair()
-	t.Tracked = t.Tracked || t.Fair || s.Expire
+	t.Tracked = t.Tracked || t.Fair || s.Expire || s.Schedule != ""
 	t.Retry = t.Retry.WithDefaults()
 	t.SetExpires(s.Expire)
 	return t
@@ -379,6 +391,10 @@ type TopicPatch struct {
 	DedupRecords    *int           // 0 means the default
 	DurableLeases   *bool          // applies to later leases; false is invalid once it is set
 	Ordered         *bool          // any value but the topic's own is an [ErrOrderConflict]
+
+	// A new Schedule or TimeZone applies to later occurrences. "" removes the schedule, or selects
+	// the default.
+	Schedule, TimeZone, SchedulePayload *string
 
 	// Properties and Tags are merged into the topic's current ones, so concurrent patches of
 	// different keys all take effect.
@@ -470,10 +486,22 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	after.ModifiedAt = t.ModifiedAt
 	after.RedriveTasks = t.RedriveTasks
 	after.Marks = t.Marks
+	after.ScheduledAt = t.ScheduledAt
+	if after.Schedule != t.Schedule || after.TimeZone != t.TimeZone {
+		startSchedule(&after, patch.nowSeconds)
+	}
 	if patch.modifies(t, after) {
 		after.ModifiedAt = max(patch.nowSeconds, t.ModifiedAt, t.CreatedAt) // clocks may differ
 	}
 	return after, nil
+}
+
+// startSchedule makes t's schedule, if it has one, begin at a time in Unix seconds.
+func startSchedule(t *metastore.Topic, now int64) {
+	t.ScheduledAt = 0
+	if t.Schedule != "" {
+		t.ScheduledAt = now
+	}
 }
 
 // modifies reports whether a patch that turns before into after moves [Topic.ModifiedAt].

@@ -9,6 +9,7 @@ import (
 	"narad/cluster/health"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/engine/schedule"
 	"narad/internal/metastore"
 )
 
@@ -22,14 +23,15 @@ type topicBody struct {
 // describedBody is a topic with its partitions and its schema.
 type describedBody struct {
 	topicBody
-	Tags           metastore.Labels `json:"tags,omitempty"`
-	SchemaVersion  int              `json:"schema_version"`
-	Schema         json.RawMessage  `json:"schema,omitempty"`
-	PartitionStats []partitionBody  `json:"partition_stats"`
-	Partial        bool             `json:"partial,omitempty"` // some partitions could not be read
-	Consumers      int              `json:"waiting_consumers"` // consumers parked in a long poll
-	Problems       health.Verdict   `json:"problems,omitempty"`
-	*retriesBody                    // summed over PartitionStats; nil unless the topic is tracked
+	Tags             metastore.Labels `json:"tags,omitempty"`
+	SchemaVersion    int              `json:"schema_version"`
+	Schema           json.RawMessage  `json:"schema,omitempty"`
+	PartitionStats   []partitionBody  `json:"partition_stats"`
+	Partial          bool             `json:"partial,omitempty"` // some partitions could not be read
+	Consumers        int              `json:"waiting_consumers"` // consumers parked in a long poll
+	Problems         health.Verdict   `json:"problems,omitempty"`
+	*schedule.Status                  // nil without a schedule
+	*retriesBody                      // summed over PartitionStats; nil unless the topic is tracked
 }
 
 // partitionBody is the wire form of a partition's statistics.
@@ -116,6 +118,7 @@ func (s *Server) getTopic(x *exchange) error {
 	body := describedBody{topicBody: x.topicBodyOf(&view.Topic), Consumers: view.Waiting}
 	body.Tags = view.Topic.Tags
 	body.Problems = verdict
+	body.Status = view.Schedule
 	if view.Topic.Tracked {
 		body.retriesBody = &retriesBody{}
 	}

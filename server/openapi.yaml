@@ -1537,6 +1537,9 @@ components:
             partial: {type: boolean, description: Some partitions are unavailable.}
             problems: {type: array, items: {$ref: "#/components/schemas/Problem"}, description: "The verdict on the topic, severe problems first. Absent if it is healthy, and with `partition`."}
             waiting_consumers: {type: integer, description: "Consumes that are waiting for a message."}
+            last_run: {type: string, format: date-time, description: "The occurrence of the schedule that was last produced, in the schedule's zone."}
+            next_run: {type: string, format: date-time, description: "The next occurrence. It is in the past while the schedule is overdue."}
+            missed_at: {type: string, format: date-time, description: "When an occurrence was last given up, because a later one was due."}
             delayed_messages: {type: integer, format: int64}
             retrying_messages: {type: integer, format: int64}
             dying_messages: {type: integer, format: int64}

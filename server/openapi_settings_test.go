@@ -18,6 +18,7 @@ var schemaTypes = map[metastore.Unit]string{
 	metastore.UnitBytes:   "type: integer, format: int64",
 	metastore.UnitBool:    "type: boolean",
 	metastore.UnitTopic:   "type: string",
+	metastore.UnitText:    "type: string",
 	metastore.UnitRate:    "type: string",
 	metastore.UnitDelays:  "type: array, items: {type: integer, format: int64}",
 	metastore.UnitWeights: "type: object, additionalProperties: {type: integer}",
@@ -34,6 +35,9 @@ func descriptionOf(s metastore.Setting) string {
 	}
 	if s.Default != 0 {
 		text += fmt.Sprintf("; by default %d", s.Default)
+	}
+	if s.DefaultText != "" {
+		text += "; by default `" + s.DefaultText + "`"
 	}
 	return strings.TrimSpace(text + ". " + s.More)
 }

@@ -17,6 +17,7 @@ var jsonTypes = map[metastore.Unit]reflect.Type{
 	metastore.UnitBytes:   reflect.TypeFor[*int64](),
 	metastore.UnitBool:    reflect.TypeFor[*bool](),
 	metastore.UnitTopic:   reflect.TypeFor[*string](),
+	metastore.UnitText:    reflect.TypeFor[*string](),
 	metastore.UnitRate:    reflect.TypeFor[*metastore.Rate](),
 	metastore.UnitDelays:  reflect.TypeFor[*[]int64](),
 	metastore.UnitWeights: reflect.TypeFor[*map[string]int](),

@@ -5,6 +5,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine/private"
+	"narad/engine/schedule"
 	"narad/internal/metastore"
 )
 
@@ -20,7 +21,8 @@ type Topic struct {
 	Signs []*cluster.Signs
 	// Silent is set if a member has not responded, although it is not marked dead. Its consumers
 	// may be at work. Those of a dead one have had [cluster.DeadAfter] to turn to another.
-	Silent bool
+	Silent   bool
+	Schedule *schedule.Status // nil if it has none
 }
 
 // Partition holds the facts about one partition. Figures that are unknown are 0.
@@ -46,6 +48,7 @@ type Partition struct {
 func TopicOf(stats *cluster.TopicStats, state *metastore.State) *Topic {
 	t := &Topic{Settings: &stats.Topic, Consumers: stats.Waiting, Signs: stats.Signs, Silent: stats.Silent}
 	t.TakesDeadLetters = state.TakesDeadLetters(stats.Topic.Name)
+	t.Schedule = stats.Schedule
 	for i := range stats.Partitions {
 		t.Partitions = append(t.Partitions, partitionOf(&stats.Partitions[i]))
 	}

@@ -39,6 +39,7 @@ const (
 	DeadLetters   Kind = "dead_letters"
 	NoConsumers   Kind = "no_consumers"
 	Behind        Kind = "behind"
+	MissedRun     Kind = "missed_run"
 )
 
 // TopicProblem is one part of a verdict. Any reader of the topic may see it, so it names no file,
@@ -68,6 +69,10 @@ const (
 	heldAfter    = time.Minute // or the visibility timeout, if that is shorter
 	longJobAfter = time.Hour
 	dyingAfter   = time.Minute
+	// overdueAfter allows for an election, and for clocks that differ.
+	overdueAfter = time.Minute
+	// missedFor is how long a missed run is reported at least. It stays until a later run.
+	missedFor = time.Hour
 	// LongOpenAfter is the age from which a job that consumers keep returning is a problem.
 	LongOpenAfter  = time.Hour
 	longOpenSevere = 24 * time.Hour
@@ -91,6 +96,7 @@ func (t *Topic) Verdict() (v Verdict) {
 		j.consumers(&v)
 	}
 	j.ages(&v)
+	j.runs(&v)
 	slices.SortStableFunc(v, func(a, b TopicProblem) int { return cmp.Compare(rank(b), rank(a)) })
 	return v
 }
@@ -343,5 +349,20 @@ func (j *judge) ages(v *Verdict) {
 	limited := j.signs.Limited || j.signsLack && s.WaitingFor != ""
 	if s.Age > behindAfter && !limited {
 		v.add(Behind, false, "its oldest message has waited for %s", spanText(s.Age))
+	}
+}
+
+// runs judges whether the topic's schedule keeps its times.
+func (j *judge) runs(v *Verdict) {
+	switch s := j.Schedule; {
+	case s == nil || s.Next.IsZero():
+	case s.At.Sub(s.Next) > overdueAfter:
+		v.add(MissedRun, true, "its scheduled run is %s overdue", spanText(s.At.Sub(s.Next))).
+			Remedy = `run "narad cluster status", and check the nodes' clocks`
+	case s.Last.Sub(s.At) > overdueAfter:
+		v.add(MissedRun, false, "its schedule has run %s ahead of the clock", spanText(s.Last.Sub(s.At))).
+			Remedy = "check the nodes' clocks; to start afresh, remove the schedule and set it again"
+	case !s.MissedAt.IsZero() && (s.At.Sub(s.MissedAt) < missedFor || !s.Last.After(s.MissedAt)):
+		v.add(MissedRun, false, "its schedule missed runs before %s", s.MissedAt.Format(time.RFC3339))
 	}
 }

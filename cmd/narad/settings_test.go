@@ -36,7 +36,15 @@ var unitSamples = map[metastore.Unit]settingSample{
 	metastore.UnitWeights: {json: `{"critical":20}`, text: "critical=20", yaml: "{critical: 20}"},
 }
 
+// textSamples has one for each setting that is a text.
+var textSamples = map[string]string{
+	"schedule": "30 2 1 1 *", "time_zone": "Europe/Berlin", "schedule_payload": "yearly report",
+}
+
 func sampleOf(name string) settingSample {
+	if text, found := textSamples[name]; found {
+		return settingSample{json: `"` + text + `"`, text: text}
+	}
 	s := metastore.SettingNamed(name)
 	if s.Unit == metastore.UnitMillis && s.Check(2*time.Hour) != nil {
 		return settingSample{json: "2000", text: "2s"}
@@ -57,6 +65,7 @@ var otherFields = map[string]string{
 	"id":              "identifies the topic",
 	"created_at":      "is set by the server",
 	"modified_at":     "is set by the server",
+	"scheduled_at":    "is set by the server",
 	"owner":           "is set by the server",
 	"unconsumed":      "is set by the server",
 	"spare":           "is set by the server",

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
+	"narad/internal/metastore"
 	"narad/server/declare/terms"
 )
 
@@ -331,6 +332,25 @@ func (a *app) printTopic(t client.Topic) error {
 	return a.printPartitions(t)
 }
 
+func addScheduleRows(w table, t client.Topic) {
+	if t.Schedule == "" {
+		return
+	}
+	timeText := func(at time.Time) string {
+		if at.IsZero() {
+			return "none"
+		}
+		return at.Format(time.RFC3339)
+	}
+	payloadText := func(text string) string {
+		return printable(fmt.Sprintf("%.200s", strings.Join(strings.Fields(text), " ")))
+	}
+	w.row("schedule", strings.Join(strings.Fields(t.Schedule), " ")+" in "+cmp.Or(t.TimeZone, "UTC"))
+	w.row("payload", payloadText(cmp.Or(t.SchedulePayload, metastore.DefaultSchedulePayload)))
+	w.row("last run", timeText(t.LastRun))
+	w.row("next run", timeText(t.NextRun))
+}
+
 func addSettingRows(w table, t client.Topic) {
 	w.row("topic", t.Name)
 	w.row("id", t.ID)
@@ -358,6 +378,7 @@ func addSettingRows(w table, t client.Topic) {
 		w.row("kind", "plain")
 		w.row("max acked ahead", fmt.Sprintf("%d per partition", t.MaxAckedAhead))
 	}
+	addScheduleRows(w, t)
 	if t.Parent != "" {
 		w.row("parent", t.Parent)
 		w.row("delay", millisText(t.FanoutDelayMs))

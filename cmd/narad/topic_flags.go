@@ -13,7 +13,7 @@ import (
 var unitNames = map[metastore.Unit]string{
 	metastore.UnitCount: "int", metastore.UnitMillis: "duration", metastore.UnitBytes: "size",
 	metastore.UnitTopic: "topic", metastore.UnitRate: "rate", metastore.UnitDelays: "durations",
-	metastore.UnitWeights: "weights",
+	metastore.UnitWeights: "weights", metastore.UnitText: "text",
 }
 
 // textFlag is a [pflag.Value] that keeps its text for later.
@@ -35,6 +35,15 @@ func addSettingFlags(f *pflag.FlagSet, isNew bool) {
 		case s.Fixed && !isNew:
 		case s.Unit == metastore.UnitBool:
 			f.Bool(s.Flag, false, s.Help)
+		case s.Unit == metastore.UnitText:
+			help := s.Help
+			if s.DefaultText == "" {
+				help += ", or none"
+			}
+			f.Var(&textFlag{unit: unitNames[s.Unit]}, s.Flag, help)
+			if isNew && s.DefaultText != "" {
+				showDefault(f, s.Flag, s.DefaultText)
+			}
 		default:
 			f.Var(&textFlag{unit: unitNames[s.Unit]}, s.Flag, s.Help+": "+terms.Allowed(&s))
 			if isNew && s.Default != 0 {

@@ -1,6 +1,8 @@
 package event
 
 import (
+	"time"
+
 	"narad/internal/base"
 	"narad/internal/metastore"
 )
@@ -27,6 +29,18 @@ type (
 	TopicPurged struct {
 		Old   base.Incarnation
 		Topic metastore.Topic
+	}
+	// RunsMissed reports that a schedule has given up its occurrences from First on, because the
+	// later one Instead was due.
+	RunsMissed struct {
+		Topic          string
+		First, Instead time.Time
+	}
+	// RunFailed reports the first failure to produce an occurrence of a schedule. The engine
+	// retries.
+	RunFailed struct {
+		Topic string
+		Err   error
 	}
 	// RetireFailed reports a failure to mark an ended incarnation's directory stale, or to rename
 	// its successor's directory into place. The engine serves nothing from the old directory, and
@@ -106,6 +120,8 @@ func (TopicAltered) IsEvent()      {}
 func (TopicPaused) IsEvent()       {}
 func (TopicDeleted) IsEvent()      {}
 func (TopicPurged) IsEvent()       {}
+func (RunsMissed) IsEvent()        {}
+func (RunFailed) IsEvent()         {}
 func (RetireFailed) IsEvent()      {}
 func (DirMarkedStale) IsEvent()    {}
 func (DirectoryKept) IsEvent()     {}

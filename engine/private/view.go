@@ -5,6 +5,7 @@ import (
 
 	"narad/engine/age"
 	"narad/engine/dispatch"
+	"narad/engine/schedule"
 	"narad/internal/metastore"
 )
 
@@ -20,6 +21,8 @@ type TopicView struct {
 	// EstimatedBytes is the size in the whole cluster that this node compares with the topic's size
 	// limit. It is 0 without a limit.
 	EstimatedBytes int64 `json:",omitzero"`
+	// Schedule is nil if the topic has none.
+	Schedule *schedule.Status `json:"-"`
 }
 
 // PartitionView is the in-memory state of a partition.

@@ -5,6 +5,8 @@
 package routing
 
 import (
+	"time"
+
 	"narad/engine/dispatch"
 	"narad/internal/metastore"
 	"narad/segment"
@@ -56,6 +58,10 @@ type Cluster interface {
 	// SizesAt returns a peer's answer to each question, or only an error. It waits about two
 	// seconds at most.
 	SizesAt(peer string, questions []SizeQuestion) ([]TopicSize, error)
+	// SharedTime returns the latest time that the wall clocks of a majority of the voters have
+	// reached. ok is false unless this node leads the metastore and a majority responds. It waits
+	// about three seconds at most.
+	SharedTime() (now time.Time, ok bool)
 }
 
 // AddressOf returns a partition's address, which is the same in every epoch.

@@ -41,6 +41,7 @@ type Change struct {
 	Member     *Member         `json:"member,omitempty"`
 	Remote     *Remote         `json:"remote,omitempty"`
 	AccessKey  *AccessKey      `json:"access_key,omitempty"`
+	Runs       *runsStep       `json:"runs,omitempty"`
 	ParentLink *ParentLink     `json:"tie,omitempty"`
 	UpTo       uint64          `json:"up_to,omitempty"` // a state sequence number
 	// AvoidTargets keeps a child's new partitions off the targets of its parent's moves. It is part
@@ -80,6 +81,8 @@ func (c Change) Name() string {
 		return c.ParentLink.Child
 	case c.Move != nil:
 		return c.Move.Topic
+	case c.Runs != nil:
+		return c.Runs.Topic
 	case c.Member != nil:
 		return c.Member.ID
 	}
@@ -288,6 +291,9 @@ func (c *Change) topicAfter(before *entry) *entry {
 		after.Takeovers = nil // they refer to the old incarnation's offsets
 	default: // opCreate or opUpdate
 		after.Topic = *c.Topic
+		if after.Schedule == "" {
+			after.Runs = Runs{}
+		}
 		if c.Schema != nil {
 			after.appendSchema(c.Schema)
 		}
@@ -364,6 +370,8 @@ func (c *Change) wide() wideChange {
 		return (*State).stepGroup
 	case opPutMember:
 		return (*State).putMember
+	case opSetRuns:
+		return (*State).setRuns
 	case opEndsKnown:
 		return (*State).dropEnds
 	}

@@ -19,9 +19,11 @@ const (
 	LevelExpire = 23
 	// LevelPatience has no changes. Its grantors tell a node how long its next report can wait.
 	LevelPatience = 24
+	// LevelSchedules has [Scheduling] and [Runs].
+	LevelSchedules = 25
 
 	// Level is this binary's feature level.
-	Level = LevelPatience
+	Level = LevelSchedules
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -122,7 +122,7 @@ func (s *State) propagateRetry(name string, before *entry) error {
 		}
 	}
 	if e != nil {
-		if err := s.checkReplication(e); err != nil {
+		if err := cmp.Or(s.checkReplication(e), s.checkScheduling(e)); err != nil {
 			return err
 		}
 	}

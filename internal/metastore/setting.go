@@ -19,6 +19,11 @@ type Setting struct {
 	Zero     Zero  // what 0 means; empty if it is out of range
 	Default  int64 // of a number, on a server that configures no other
 
+	// CheckText checks a text that is not empty. Its error continues a sentence that begins with
+	// the setting's name. DefaultText is what an empty one means, or empty for none.
+	CheckText   func(string) error
+	DefaultText string
+
 	Fixed    bool // it is set at creation
 	OnlyTrue bool // other settings and topics can turn it on, so a flag or a file cannot say false
 
@@ -36,6 +41,7 @@ const (
 	UnitBytes               // int64
 	UnitBool                // bool
 	UnitTopic               // string; empty for none
+	UnitText                // string
 	UnitRate                // Rate
 	UnitDelays              // []int64 of milliseconds
 	UnitWeights             // map[string]int
@@ -72,10 +78,10 @@ func (s *Setting) Quantity(n int64) phrase.Phrase {
 }
 
 // Range describes the valid values, apart from those that mean none, forever or the default. It is
-// nil for a boolean or a topic.
+// nil for a boolean, a topic or a text.
 func (s *Setting) Range() phrase.Phrase {
 	switch s.Unit {
-	case UnitBool, UnitTopic:
+	case UnitBool, UnitTopic, UnitText:
 		return nil
 	case UnitRate:
 		return phrase.Sprintf("%s", rateRange)
@@ -125,7 +131,14 @@ func (s *Setting) Check(value any) error {
 				name, s.Quantity(v[i]), s.Quantity(s.Max))
 		}
 	case string:
-		if err := ValidateName(v); v != "" && err != nil {
+		if v == "" {
+			break
+		}
+		if s.Unit == UnitText {
+			if err := s.CheckText(v); err != nil {
+				return phrase.Errorf("%v %v", name, err)
+			}
+		} else if err := ValidateName(v); err != nil {
 			return phrase.Errorf("%v: %v", name, err)
 		}
 	case Rate:

@@ -129,6 +129,21 @@ var Settings = []Setting{{
 	Name: "weights", Flag: "weights", Field: "Weights", Unit: UnitWeights,
 	Help: "the leases in a turn of some keys",
 	More: "Other keys have 1. PATCH replaces all of them, and `{}` removes them.",
+}, {
+	Name: "schedule", Flag: "schedule", Field: "Schedule", Unit: UnitText, CheckText: checkExpression,
+	Help: "a cron expression, such as \"30 2 * * *\", at whose times the topic gets a message",
+	More: "It makes the topic tracked, and needs the right to produce. A child cannot have one. " +
+		"PATCH removes it with `\"\"`.",
+}, {
+	Name: "time_zone", Flag: "time-zone", Field: "TimeZone",
+	Unit: UnitText, CheckText: checkZone, DefaultText: "UTC",
+	Help: "the schedule's IANA time zone, such as Europe/Berlin",
+}, {
+	Name: "schedule_payload", Flag: "schedule-payload", Field: "SchedulePayload",
+	Unit: UnitText, CheckText: checkSchedulePayload, DefaultText: DefaultSchedulePayload,
+	Help: "the payload of the schedule's messages",
+	More: "It has at most 16 KiB, and must match the topic's schema. Whoever may describe the topic " +
+		"can read it.",
 }}
 
 const (

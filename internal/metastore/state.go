@@ -33,6 +33,7 @@ type entry struct {
 	Takeovers   []takeover   `json:"takeovers,omitempty"` // see State.Common
 	Parent      string       `json:"parent,omitempty"`
 	Children    []Link       `json:"children,omitempty"` // oldest first
+	Runs        Runs         `json:"runs,omitzero"`
 }
 
 // appendSchema adds a version. It copies the slice, which other entries share.

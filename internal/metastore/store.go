@@ -34,6 +34,7 @@ type Topic struct {
 	Replicas int32 `json:"replicas,omitempty"`
 	Retry
 	Limits
+	Scheduling
 	Annotations
 }
 

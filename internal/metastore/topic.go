@@ -12,6 +12,7 @@ import (
 func (t *Topic) Public() Topic {
 	public := *t
 	public.Expiry, public.Marks, public.Annotations = "", Marks{}, Annotations{}
+	public.ScheduledAt = 0
 	return public
 }
 

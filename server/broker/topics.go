@@ -56,6 +56,10 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 			return t, err
 		}
 	}
+	scheduling := metastore.Scheduling{Schedule: spec.Schedule, SchedulePayload: spec.SchedulePayload}
+	if err := c.checkNewSchedule(spec.Name, scheduling, spec.Schema); err != nil {
+		return t, err
+	}
 	if n.Owner != "" {
 		if err := c.RequireAdmin(); err != nil {
 			return t, err
@@ -263,6 +267,9 @@ func (c *Call) AlterTopic(name string, change TopicChange) (metastore.Topic, err
 	}
 
 	commit := func(next *metastore.NextSchema) (err error) {
+		if err := c.checkEditedSchedule(t, patch, next); err != nil {
+			return err
+		}
 		switch {
 		case change.Patch != engine.TopicPatch{}:
 			patch.Schema = next

@@ -33,6 +33,14 @@ func parseSetting(s *metastore.Setting, n *yaml.Node) (any, error) {
 			return nil, fmt.Errorf("%s %w", s.Flag, err)
 		}
 		return name, nil
+	case s.Unit == metastore.UnitText && n.Kind != yaml.ScalarNode && s.Name == "schedule_payload":
+		doc, err := appendJSON(nil, n)
+		if err != nil {
+			return nil, fmt.Errorf("%s must be text, or YAML that can be written as JSON", s.Flag)
+		}
+		return string(doc), nil
+	case s.Unit == metastore.UnitText && (n.Kind != yaml.ScalarNode || isNull(n)):
+		return nil, fmt.Errorf("%s must be text", s.Flag)
 	case s.Unit == metastore.UnitWeights && n.Kind == yaml.MappingNode:
 		byKey, ok := parseWeights(n)
 		if !ok {

@@ -14,6 +14,9 @@ var OpCommit = newOp(20, "commit")
 // OpSenders asks what a node may still send to partitions: nothing → [Report].
 var OpSenders = newOp(27, "senders")
 
+// OpClock reads a node's wall clock: nothing → [Report] of Unix milliseconds.
+var OpClock = newOp(28, "clock")
+
 // MaxCommitRecords bounds the records of one commit.
 const MaxCommitRecords = 1 << 16
 

@@ -451,4 +451,6 @@ func (n *peer) stop() {
 // Peers and SizesAt implement [routing.Cluster]. Package cluster tests size limits across nodes.
 func (n *peer) Peers() []string { return nil }
 
+func (n *peer) SharedTime() (now time.Time, ok bool) { return now, false }
+
 func (n *peer) SizesAt(string, []routing.SizeQuestion) ([]routing.TopicSize, error) { return nil, nil }

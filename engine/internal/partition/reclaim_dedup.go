@@ -176,7 +176,9 @@ func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
 func (f *flush) advance(topic string, s survey, windowMs int64, log *segment.Log, limit int64) bool {
 	switch f.stage {
 	case flushWindow:
-		if s.began.Sub(f.began) > time.Duration(windowMs)*time.Millisecond {
+		// A schedule repeats the message of an open claim with its first time, however late.
+		repeats := s.state.Runs(cmp.Or(s.state.Parent(topic), topic)).Claim.IsOpen()
+		if s.began.Sub(f.began) > time.Duration(windowMs)*time.Millisecond && !repeats {
 			f.stage = flushWALs
 		}
 	case flushWALs:

@@ -18,6 +18,11 @@ func Parse(s *metastore.Setting, text string) (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", s.Flag, err)
 	}
+	if s.Unit == metastore.UnitText && value != "" { // JSON would hide invalid UTF-8 from the server
+		if err := s.CheckText(text); err != nil {
+			return nil, fmt.Errorf("%s %w", s.Flag, err)
+		}
+	}
 	// The API would advise 0 for no limit, and a client omits a 0 that is invalid.
 	if (s.Zero == metastore.ZeroNoLimit || value == int64(0)) && s.Check(value) != nil {
 		return nil, fmt.Errorf("%s is %s, must be %s", s.Flag, text, Allowed(s))
@@ -60,7 +65,7 @@ func parse(s *metastore.Setting, text string) (any, error) {
 	case metastore.UnitWeights:
 		return parseWeights(text)
 	}
-	if text == None { // as the name of a topic
+	if text == None && s.DefaultText == "" { // as a topic or a schedule
 		return "", nil
 	}
 	return text, nil
@@ -91,7 +96,7 @@ func parseDelays(text string) ([]int64, error) {
 	return delays, nil
 }
 
-// Allowed describes a setting's valid values. It is empty for a boolean.
+// Allowed describes a setting's valid values. It is empty for a boolean or a text.
 func Allowed(s *metastore.Setting) string {
 	bounds := Spell(s.Range(), Key)
 	switch {
@@ -121,6 +126,9 @@ func Format(s *metastore.Setting, value any) string {
 		}
 		return Spell(s.Quantity(cmp.Or(v, s.Default)), Key)
 	case string:
+		if text := cmp.Or(v, s.DefaultText); s.Unit == metastore.UnitText && text != "" {
+			return strconv.Quote(text)
+		}
 		return TopicName(v)
 	case []int64:
 		var delays []string

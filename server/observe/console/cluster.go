@@ -10,6 +10,7 @@ import (
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
 	"narad/engine/private"
+	"narad/engine/schedule"
 	"narad/internal/metastore"
 )
 
@@ -195,7 +196,8 @@ type clusterView struct {
 	state      *metastore.State      // nil on a single node
 	groups     []cluster.GroupStatus // as their leaders report them
 
-	takesDeadLetters map[string]bool // by topic
+	takesDeadLetters map[string]bool             // by topic
+	schedules        map[string]*schedule.Status // likewise
 }
 
 // withView gathers the members' reports for one request, and passes them to use. Requests take
@@ -221,7 +223,11 @@ func (c *Console) withView(r *rounds, topic string, use func(*clusterView)) {
 	}
 	view.views = state.Topics
 	view.takesDeadLetters = map[string]bool{}
+	view.schedules = map[string]*schedule.Status{}
 	for i := range view.views {
+		if v := &view.views[i]; v.Schedule != nil {
+			view.schedules[v.Topic.Name] = v.Schedule
+		}
 		view.takesDeadLetters[view.views[i].Topic.DeadLetterTopic] = true
 	}
 	view.samples = len(own.Vitals.History.Accepted)

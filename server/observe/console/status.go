@@ -220,6 +220,7 @@ func (c *Console) summarize(view *clusterView, q statusQuery, may rights) *statu
 		all = append(all, t.topicStatus)
 		if t.Name == q.topic {
 			readable.describe(t, info)
+			t.Runs = view.schedules[t.Name]
 			s.Topic = t
 		}
 	}

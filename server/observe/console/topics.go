@@ -7,6 +7,7 @@ import (
 	"narad/cluster"
 	"narad/cluster/health"
 	"narad/engine/private"
+	"narad/engine/schedule"
 	"narad/internal/metastore"
 )
 
@@ -104,7 +105,8 @@ type (
 		topicStatus
 		Settings metastore.Topic   `json:"settings"`
 		Expires  bool              `json:"expires,omitzero"` // the retention removes open messages too
-		May      map[string]bool   `json:"may"`              // which buttons to offer
+		Runs     *schedule.Status  `json:"runs,omitempty"`
+		May      map[string]bool   `json:"may"` // which buttons to offer
 		Parts    []partitionStatus `json:"parts"`
 	}
 	partitionStatus struct {

@@ -29,6 +29,7 @@ func (c *Console) verdicts() map[string]health.Verdict {
 // verdict judges a topic, given the sum of all members' reports on it.
 func (c *clusterView) verdict(info *metastore.Topic, t *topicDetail) health.Verdict {
 	facts := health.Topic{Settings: info, TakesDeadLetters: c.takesDeadLetters[info.Name], Consumers: t.Consumers}
+	facts.Schedule = c.schedules[info.Name]
 	for i := range c.members {
 		facts.Silent = facts.Silent || !c.members[i].current && c.members[i].Alive()
 		// A member that does not know this incarnation yet has seen nothing of it.

@@ -139,7 +139,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelError, "WAL record matches no topic; keeping it",
 			[]any{"record", v.Seq, "error", v.Err}
 	case event.TopicCreated, event.TopicDeleted, event.TopicPurged, event.TopicAltered,
-		event.TopicPaused,
+		event.TopicPaused, event.RunsMissed, event.RunFailed,
 		event.RetireFailed, event.DirectoryKept, event.TidyFailed:
 		return topicLine(v)
 	case dispatch.SpillBegan, dispatch.Spilled, dispatch.SpillDelivered, dispatch.SpillEnded,
@@ -210,6 +210,12 @@ func topicLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 			return slog.LevelInfo, "topic paused", []any{"topic", v.Name}
 		}
 		return slog.LevelInfo, "topic resumed", []any{"topic", v.Name}
+	case event.RunsMissed:
+		return slog.LevelWarn, "schedule has missed runs; producing only the latest",
+			[]any{"topic", v.Topic, "first_missed", v.First.UTC(), "latest", v.Instead.UTC()}
+	case event.RunFailed:
+		return slog.LevelWarn, "could not produce a scheduled run; retrying",
+			[]any{"topic", v.Topic, "error", v.Err}
 	case event.RetireFailed:
 		return slog.LevelError, "could not rename a deleted topic's directory; retrying",
 			[]any{"topic", v.Name, "id", v.Incarnation, "error", v.Err}

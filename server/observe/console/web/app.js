@@ -253,6 +253,8 @@ function topicView(s) {
       set.weights && [" · weights ", Object.entries(set.weights).map(([key, weight], i) => [i && ", ", verbatim(key), "=" + weight])],
       set.tracked && " · tracked", set.ordered && " · ordered by key", set.max_deliveries && ` · at most ${set.max_deliveries === 1 ? "1 delivery" : set.max_deliveries + " deliveries"}`,
       set.dead_letter_topic && [", then ", topicLink(set.dead_letter_topic)],
+      set.schedule && [" · schedule ", verbatim(set.schedule), " in " + (set.time_zone ?? "UTC"),
+        ` · last run ${t.runs?.last_run ?? "none"} · next run ${t.runs?.next_run ?? "unknown"}`],
       sources?.map((source, i) => [i ? ", " : " · dead letters of ", topicLink(source)]),
     ],
     actions: Object.entries(actions).filter(([id]) => id !== "redrive" || sources).map(([id, a]) =>

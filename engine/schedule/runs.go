@@ -1,0 +1,103 @@
+package schedule
+
+import (
+	"time"
+
+	"narad/internal/cron"
+	"narad/internal/metastore"
+)
+
+// clockSlack is how far the time may go back, in seconds, before the clocks count as corrected. It
+// goes back a little when another majority responds.
+const clockSlack = 60
+
+// follow brings r up to date with the topic's last edit and purge.
+func follow(r *metastore.Runs, t *metastore.Topic, now int64) {
+	if r.ScheduledAt != t.ScheduledAt {
+		r.ScheduledAt = t.ScheduledAt
+		r.Through = max(r.Through, min(t.ScheduledAt, now)) // the editing node's clock may be ahead
+		r.GapStart, r.GapEnd = 0, 0
+	}
+	if r.Claim.IsOpen() && r.Claim.Incarnation != t.ID {
+		closeClaim(r) // the first attempt may have been delivered, and no repeat would be recognized
+	}
+}
+
+// pending returns the bounds, both excluded, of the occurrences that can still be claimed.
+func pending(r *metastore.Runs, c cron.Schedule, now int64) (after, before int64) {
+	if now < r.GapEnd-clockSlack && c.Next(r.GapStart) < r.GapEnd {
+		return r.GapStart, r.GapEnd
+	}
+	return r.Through, 1 << 62
+}
+
+// due returns the occurrence that should be claimed now, if there is one.
+func due(r *metastore.Runs, c cron.Schedule, now int64) (occurrence int64, found bool) {
+	after, _ := pending(r, c, now)
+	return c.Latest(after, now)
+}
+
+// open records the claim of the occurrence that is due. It returns the first occurrence that is
+// given up for it, or 0.
+func open(r *metastore.Runs, c cron.Schedule, now int64, claim metastore.Claim) (missed int64) {
+	after, before := pending(r, c, now)
+	first := c.Next(after)
+	switch {
+	case before == r.GapEnd:
+		r.GapStart = claim.Occurrence
+	case first < claim.Occurrence:
+		r.GapStart, r.GapEnd = after, claim.Occurrence
+	}
+	r.Through = max(r.Through, claim.Occurrence)
+
+	if r.Claim.IsOpen() {
+		first = r.Claim.Occurrence
+	}
+	if first != claim.Occurrence {
+		missed, r.MissedAt = first, now
+	}
+	r.Claim = claim
+	return missed
+}
+
+func closeClaim(r *metastore.Runs) { r.Last, r.Claim = r.Claim.Occurrence, metastore.Claim{} }
+
+// Status describes a schedule. Its times are in the schedule's zone, and zero for never.
+type Status struct {
+	// Last is the occurrence whose message was last stored.
+	Last time.Time `json:"last_run,omitzero"`
+	// Next is the first occurrence that has neither run nor been given up. It is in the past while
+	// the schedule is overdue.
+	Next time.Time `json:"next_run,omitzero"`
+	// MissedAt is when an occurrence was last given up, because a later one was due.
+	MissedAt time.Time `json:"missed_at,omitzero"`
+	// At is the time for which all this holds.
+	At time.Time `json:"-"`
+}
+
+// StatusOf returns the status of a topic's schedule at a time. It is zero without a schedule.
+func StatusOf(s *metastore.State, topic string, now time.Time) Status {
+	t, _ := s.Topic(topic)
+	if t.Schedule == "" {
+		return Status{}
+	}
+	c, err := cron.Parse(t.Schedule, t.TimeZone)
+	if err != nil { // only another node knows the zone
+		return Status{}
+	}
+	local := func(seconds int64) time.Time {
+		if seconds == 0 {
+			return time.Time{}
+		}
+		return time.Unix(seconds, 0).In(c.Zone())
+	}
+
+	r := s.Runs(topic)
+	follow(&r, &t, now.Unix())
+	next := r.Claim.Occurrence
+	if next == 0 {
+		after, _ := pending(&r, c, now.Unix())
+		next = c.Next(after)
+	}
+	return Status{Last: local(r.Last), Next: local(next), MissedAt: local(r.MissedAt), At: now}
+}

@@ -1,0 +1,236 @@
+package schedule
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/internal/cron"
+	"narad/internal/metastore"
+)
+
+const (
+	// tick is the longest time between two readings of the clocks, and the time between attempts.
+	tick = time.Second
+	// maxRunning limits the topics whose runs are in progress. Each has a task of its own, so that
+	// one whose partition does not respond delays no other.
+	maxRunning = 64
+)
+
+// Host is the scheduler's view of its engine. Its methods may block, and run concurrently.
+type Host interface {
+	// SharedTime returns a time that the wall clocks of a majority of the voters have reached. ok is
+	// false if this node does not lead, or too few have responded.
+	SharedTime() (now time.Time, ok bool)
+	// Choose returns a partition that takes the topic's messages, and prepares for a change to the
+	// metastore.
+	Choose(t *metastore.Topic) (partition int32, err error)
+	// Store commits the message of a claim, whose occurrence is at. After an error it may or may not
+	// be stored.
+	Store(t *metastore.Topic, claim metastore.Claim, at time.Time) error
+	// Emit passes an event to the listener.
+	Emit(event.Event)
+}
+
+// Scheduler runs the schedules of all topics. It is safe for concurrent use.
+type Scheduler struct {
+	env   *env.Env
+	meta  metastore.Store
+	host  Host
+	loop  *env.Loop
+	tasks *env.Group
+	slots *env.Semaphore
+
+	// Only loop uses these.
+	seen    *metastore.State
+	entries []*entry
+
+	mu      sync.Mutex // guards the fields below
+	started bool
+	running map[string]bool  // by topic
+	failing map[string]int64 // by topic: the occurrence whose failure has been reported
+}
+
+// entry is a topic with its parsed schedule.
+type entry struct {
+	topic *metastore.Topic
+	cron  cron.Schedule
+	err   error // this node's zone data lacks the zone
+}
+
+// New returns a scheduler that does nothing until [Scheduler.Wake].
+func New(e *env.Env, meta metastore.Store, host Host) *Scheduler {
+	return &Scheduler{
+		env: e, meta: meta, host: host,
+		loop: e.NewLoop(), tasks: e.NewGroup(), slots: e.NewSemaphore(maxRunning),
+		running: map[string]bool{}, failing: map[string]int64{},
+	}
+}
+
+// Wake says that a topic has a schedule. It does not block.
+func (s *Scheduler) Wake() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.started {
+		s.started = true
+		s.loop.Start("scheduler", s.round)
+	}
+	s.loop.Wake()
+}
+
+// Stop waits for the runs in progress, and begins no more.
+func (s *Scheduler) Stop() {
+	s.mu.Lock()
+	s.started = true
+	s.mu.Unlock()
+	s.loop.Stop()
+	s.tasks.Wait()
+}
+
+// round starts a task for each topic that has something to do.
+func (s *Scheduler) round() env.Instant {
+	state := s.meta.State()
+	if s.load(state); len(s.entries) == 0 {
+		return env.Forever
+	}
+	now, ok := s.host.SharedTime()
+	readAt := s.env.Now()
+	if !ok {
+		return readAt.Add(tick)
+	}
+
+	wait := tick
+	for _, e := range s.entries {
+		if e.err != nil {
+			s.report(e, now.Unix()/3600*3600, e.err)
+			continue
+		}
+		runs := state.Runs(e.topic.Name)
+		_, isDue := due(&runs, e.cron, now.Unix())
+		if isDue || runs.Claim.IsOpen() || runs.ScheduledAt != e.topic.ScheduledAt {
+			s.start(e, now)
+		}
+	}
+	// Every occurrence is at a whole minute.
+	if untilMinute := now.Truncate(time.Minute).Add(time.Minute).Sub(now); untilMinute < wait {
+		wait = max(untilMinute, 10*time.Millisecond)
+	}
+	return readAt.Add(wait)
+}
+
+// load reads the schedules of a state. It parses only those that are new.
+func (s *Scheduler) load(state *metastore.State) {
+	if s.seen != nil && s.seen.Sequence() == state.Sequence() {
+		return
+	}
+	parsed := make(map[metastore.Scheduling]*entry, len(s.entries))
+	for _, e := range s.entries {
+		parsed[e.topic.Scheduling] = e
+	}
+	s.seen, s.entries = state, nil
+	for t := range state.Scheduled() {
+		e := &entry{topic: t}
+		if old := parsed[t.Scheduling]; old != nil {
+			e.cron, e.err = old.cron, old.err
+		} else {
+			e.cron, e.err = cron.Parse(t.Schedule, t.TimeZone)
+		}
+		s.entries = append(s.entries, e)
+	}
+}
+
+// start begins a topic's run, unless one is in progress.
+func (s *Scheduler) start(e *entry, now time.Time) {
+	name := e.topic.Name
+	s.mu.Lock()
+	busy := s.running[name]
+	s.running[name] = true
+	s.mu.Unlock()
+	if busy {
+		return
+	}
+	s.tasks.Go("scheduled run", func() {
+		s.slots.Acquire()
+		defer s.slots.Release()
+		if !s.loop.Stopped() {
+			occurrence, err := s.run(e, now)
+			s.report(e, occurrence, err)
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.running, name)
+	})
+}
+
+// run takes the steps of a run, and returns the occurrence that it has worked on, if any.
+func (s *Scheduler) run(e *entry, now time.Time) (occurrence int64, err error) {
+	name := e.topic.Name
+	runs := s.meta.State().Runs(name)
+	follow(&runs, e.topic, now.Unix())
+	var wanted metastore.Claim
+	occurrence, isDue := due(&runs, e.cron, now.Unix())
+	if isDue {
+		wanted = metastore.Claim{Occurrence: occurrence, Incarnation: e.topic.ID, SentMs: now.UnixMilli()}
+		if wanted.Partition, err = s.host.Choose(e.topic); err != nil {
+			return occurrence, err
+		}
+	}
+
+	claim, err := s.claim(e, now.Unix(), wanted)
+	if err != nil || !claim.IsOpen() {
+		return wanted.Occurrence, err
+	}
+	s.env.Point("schedule: claimed, not stored")
+	at := time.Unix(claim.Occurrence, 0).In(e.cron.Zone())
+	if err := s.host.Store(e.topic, claim, at); err != nil {
+		return claim.Occurrence, err
+	}
+	s.env.Point("schedule: stored, claim not closed")
+	return claim.Occurrence, s.meta.Propose(metastore.EditRuns(name, func(_ *metastore.Topic, r *metastore.Runs) {
+		if r.Claim == claim {
+			closeClaim(r)
+		}
+	}))
+}
+
+// claim opens the wanted claim if its occurrence is still due, and returns the claim that is open
+// then. Even without a change, the proposal confirms that this is not one that was closed long ago.
+func (s *Scheduler) claim(e *entry, now int64, wanted metastore.Claim) (claim metastore.Claim, err error) {
+	var missed int64
+	err = s.meta.Propose(metastore.EditRuns(e.topic.Name, func(t *metastore.Topic, r *metastore.Runs) {
+		claim, missed = metastore.Claim{}, 0
+		if t.ID != e.topic.ID || t.Scheduling != e.topic.Scheduling {
+			return // the next round has the new settings
+		}
+		follow(r, t, now)
+		if occurrence, isDue := due(r, e.cron, now); isDue && occurrence == wanted.Occurrence {
+			missed = open(r, e.cron, now, wanted)
+		}
+		claim = r.Claim
+	}))
+	if err == nil && missed != 0 {
+		s.host.Emit(event.RunsMissed{
+			Topic: e.topic.Name, First: time.Unix(missed, 0), Instead: time.Unix(claim.Occurrence, 0),
+		})
+	}
+	return claim, err
+}
+
+// report emits the first failure of each occurrence.
+func (s *Scheduler) report(e *entry, occurrence int64, err error) {
+	name := e.topic.Name
+	failed := err != nil && occurrence != 0 && !errors.Is(err, metastore.ErrNotFound) && !s.loop.Stopped()
+	s.mu.Lock()
+	isNew := failed && s.failing[name] != occurrence
+	if failed {
+		s.failing[name] = occurrence
+	} else {
+		delete(s.failing, name)
+	}
+	s.mu.Unlock()
+	if isNew {
+		s.host.Emit(event.RunFailed{Topic: name, Err: err})
+	}
+}

@@ -1,0 +1,154 @@
+package metastore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"iter"
+	"unicode/utf8"
+
+	"narad/internal/base"
+	"narad/internal/cron"
+)
+
+// Scheduling holds the settings with which a topic gets a message at fixed times. All fields are
+// zero for a topic without them, and are then omitted from its encoding.
+//
+// Applying a change does not parse them. That would depend on the node's zone data, and so could
+// make replicas diverge.
+type Scheduling struct {
+	Schedule        string `json:"schedule,omitempty"`         // a cron expression
+	TimeZone        string `json:"time_zone,omitempty"`        // empty for UTC
+	SchedulePayload string `json:"schedule_payload,omitempty"` // see [Scheduling.Payload]
+	// ScheduledAt is when Schedule or TimeZone was last changed, in Unix seconds.
+	ScheduledAt int64 `json:"scheduled_at,omitempty"`
+}
+
+// The default and the limit of [Scheduling.SchedulePayload].
+const (
+	DefaultSchedulePayload = "{}"
+	MaxSchedulePayload     = 16 << 10 // bytes
+)
+
+// Payload returns the payload of the schedule's messages.
+func (s Scheduling) Payload() []byte {
+	return []byte(cmp.Or(s.SchedulePayload, DefaultSchedulePayload))
+}
+
+func checkExpression(text string) error {
+	_, err := cron.Parse(text, "")
+	return err
+}
+
+func checkZone(name string) error {
+	_, err := cron.LoadZone(name)
+	return err
+}
+
+func checkSchedulePayload(text string) error {
+	switch {
+	case len(text) > MaxSchedulePayload:
+		return fmt.Errorf("has %d bytes, must have at most %d", len(text), MaxSchedulePayload)
+	case !utf8.ValidString(text):
+		return errors.New("must be UTF-8")
+	}
+	return nil
+}
+
+// checkScheduling rejects the schedule of a child, whose link may delay its messages and dictates
+// their schema.
+func (s *State) checkScheduling(e *entry) error {
+	switch {
+	case e.Scheduling == Scheduling{}:
+		return nil
+	case e.Schedule != "" && e.Parent != "":
+		return fmt.Errorf("%w: %s cannot both be a child and have a schedule; schedule its parent",
+			ErrLinkConflict, e.Name)
+	case e.Schedule != "" && !e.Tracked:
+		return fmt.Errorf("%w topic: a schedule needs a tracked topic", ErrInvalid)
+	}
+	return s.Knows(LevelSchedules)
+}
+
+// Runs records how far a topic's schedule has got; package schedule has the rules. It survives a
+// purge, and ends with the schedule. Times are Unix seconds, or 0 for never.
+type Runs struct {
+	// ScheduledAt is the value in the topic's [Scheduling] that the record has taken into account.
+	ScheduledAt int64 `json:"scheduled_at,omitempty"`
+	// The occurrences up to Through have been claimed or skipped.
+	Through int64 `json:"through,omitempty"`
+	// The occurrences between GapStart and GapEnd, both excluded, are the last that were skipped.
+	GapStart int64 `json:"gap_start,omitempty"`
+	GapEnd   int64 `json:"gap_end,omitempty"`
+	// MissedAt is when an occurrence was last given up.
+	MissedAt int64 `json:"missed_at,omitempty"`
+	// Last is the occurrence whose message was last stored.
+	Last  int64 `json:"last,omitempty"`
+	Claim Claim `json:"claim,omitzero"`
+}
+
+// Claim is an occurrence whose message may or may not be stored yet. It fixes all that makes a
+// second attempt a duplicate of the first.
+type Claim struct {
+	Occurrence  int64            `json:"occurrence"`
+	Incarnation base.Incarnation `json:"id"`
+	Partition   int32            `json:"partition"`
+	SentMs      int64            `json:"sent_ms"`
+}
+
+// IsOpen reports whether there is a claim.
+func (c Claim) IsOpen() bool { return c != Claim{} }
+
+// Runs returns the record of a topic's schedule, which is zero if it has none.
+func (s *State) Runs(topic string) Runs {
+	if e := s.entry(topic); e != nil {
+		return e.Runs
+	}
+	return Runs{}
+}
+
+// Scheduled yields the topics that have a schedule, in name order. They must not be modified.
+func (s *State) Scheduled() iter.Seq[*Topic] {
+	return func(yield func(*Topic) bool) {
+		for e := range s.entries.Values() {
+			if e.Schedule != "" && !yield(&e.Topic) {
+				return
+			}
+		}
+	}
+}
+
+const opSetRuns = "set-runs"
+
+// runsStep is the subject of an opSetRuns.
+type runsStep struct {
+	Topic string `json:"topic"`
+	Runs  Runs   `json:"runs"`
+}
+
+// EditRuns plans a change to the record of a topic's schedule. edit may be called several times,
+// and must not modify the topic. The error is ErrNotFound if the topic or its schedule is gone.
+func EditRuns(topic string, edit func(*Topic, *Runs)) Plan {
+	return func(s *State) (Change, error) {
+		e := s.entry(topic)
+		if e == nil || e.Schedule == "" {
+			return Change{}, ErrNotFound
+		}
+		runs := e.Runs
+		if edit(&e.Topic, &runs); runs == e.Runs {
+			return Change{}, nil
+		}
+		return Change{Op: opSetRuns, Runs: &runsStep{topic, runs}}, nil
+	}
+}
+
+func (s *State) setRuns(c *Change) error {
+	if c.Runs == nil {
+		return fmt.Errorf("%w: %s is missing its record", ErrInvalid, c.Op)
+	}
+	if e := s.entry(c.Runs.Topic); e == nil || e.Schedule == "" {
+		return ErrNotFound
+	}
+	s.editEntry(c.Runs.Topic).Runs = c.Runs.Runs
+	return nil
+}
