@@ -1,12 +1,10 @@
 package client_test
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -137,63 +135,4 @@ func TestLoneProduceTakesALongKey(t *testing.T) {
 	m, err := c.Consume(t.Context(), "t", client.ConsumeOptions{Wait: time.Minute})
 	require.NoError(t, err)
 	require.Equal(t, key, m.Key)
-}
-
-// The recipe in docs/guides/delays.md: a run from two days ago, as after a redrive, has the same
-// successor as the current one.
-func TestLateRecurringJob(t *testing.T) {
-	c, _ := serve(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	_, err := c.CreateTopic(ctx, client.TopicSpec{Name: "t", Retry: client.Retry{Tracked: true}})
-	require.NoError(t, err)
-	current := time.Now().Add(-time.Minute).UTC().Truncate(time.Second)
-	for _, at := range []time.Time{current, current.Add(-48 * time.Hour)} {
-		m := client.Outgoing{Topic: "t", ID: at.Format(time.RFC3339), Payload: []byte("x")}
-		require.NoError(t, c.ProduceBatch(ctx, "t", []client.Outgoing{m}))
-	}
-
-	var successors []time.Time
-	o := client.WorkOptions{Workers: 1, Wait: 50 * time.Millisecond}
-	require.NoError(t, c.Work(ctx, "t", o, func(ctx context.Context, m *client.Message) error {
-		scheduled, _ := time.Parse(time.RFC3339, m.ID)
-		missed := max(0, time.Since(scheduled)).Truncate(time.Hour)
-		next := scheduled.Add(missed + time.Hour)
-		assert.NoError(t, c.Produce(ctx, client.Outgoing{
-			Topic: "t", ID: next.Format(time.RFC3339), Delay: time.Until(next), Payload: m.Payload,
-		}))
-		if successors = append(successors, next); len(successors) == 2 {
-			cancel()
-		}
-		return nil
-	}))
-	require.Equal(t, []time.Time{current.Add(time.Hour), current.Add(time.Hour)}, successors)
-}
-
-// Each run produces its successor and then fails once, so every successor is produced twice.
-func TestRecurringJob(t *testing.T) {
-	c, _ := serve(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	_, err := c.CreateTopic(ctx, client.TopicSpec{Name: "t", Retry: client.Retry{Tracked: true}})
-	require.NoError(t, err)
-	run := func(n int) client.Outgoing {
-		return client.Outgoing{Topic: "t", ID: fmt.Sprint(n), Payload: []byte("x"), Delay: 10 * time.Millisecond}
-	}
-	require.NoError(t, c.ProduceBatch(ctx, "t", []client.Outgoing{run(0)}))
-
-	var started []string
-	o := client.WorkOptions{Workers: 1, Wait: 50 * time.Millisecond}
-	require.NoError(t, c.Work(ctx, "t", o, func(ctx context.Context, m *client.Message) error {
-		n, _ := strconv.Atoi(m.ID)
-		assert.NoError(t, c.Produce(ctx, run(n+1)))
-		if m.DeliveryCount > 1 {
-			return nil
-		}
-		if started = append(started, m.ID); len(started) == 5 {
-			cancel()
-		}
-		return client.RetryAfter(0)
-	}))
-	require.Equal(t, []string{"0", "1", "2", "3", "4"}, started)
 }

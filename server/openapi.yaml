@@ -1451,6 +1451,9 @@ components:
         key_concurrency: {type: integer, description: "The most messages of each key that are leased at once: 1 to 131072, or 0 for no limit. It holds in each partition. Messages without a key have no such limit."}
         key_rate: {type: string, description: "How fast the messages of each key are leased: 1/m to 10000/s with a whole count, such as 10/s, 60/m or 1000/h, or `none`. It holds in each partition."}
         weights: {type: object, additionalProperties: {type: integer}, description: "The leases in a turn of some keys: 1 to 1000 for each of at most 64 keys. Other keys have 1. PATCH replaces all of them, and `{}` removes them."}
+        schedule: {type: string, description: "A cron expression, such as \"30 2 * * *\", at whose times the topic gets a message. It makes the topic tracked, and needs the right to produce. A child cannot have one. PATCH removes it with `\"\"`."}
+        time_zone: {type: string, description: "The schedule's IANA time zone, such as Europe/Berlin; by default `UTC`."}
+        schedule_payload: {type: string, description: "The payload of the schedule's messages; by default `{}`. It has at most 16 KiB, and must match the topic's schema. Whoever may describe the topic can read it."}
     NewTopic:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}

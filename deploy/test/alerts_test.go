@@ -101,6 +101,7 @@ var alertCases = map[string]struct {
 		`narad_topic_problem{instance="a",topic="other",problem="paused",level="warning"}`: "1x30",
 	}},
 	"Jobs are failing":                   {20, series{`narad_topic_problem{instance="a",topic="t",problem="failing",level="warning"}`: appears}},
+	"A scheduled run was missed":         {5, series{`narad_topic_problem{instance="a",topic="t",problem="missed_run",level="warning"}`: appears}},
 	"A job has been running for an hour": {5, series{`narad_topic_problem{instance="a",topic="t",problem="long_job",level="warning"}`: appears}},
 	"Retention is removing unconsumed messages": {15, series{
 		`narad_topic_problem{instance="a",topic="t",problem="lost",level="severe"}`:       appears,

@@ -11,24 +11,26 @@ import (
 // goes back a little when another majority responds.
 const clockSlack = 60
 
-// follow brings r up to date with the topic's last edit and purge.
+// follow brings r up to date with the topic's last edit and purge, and with the time.
 func follow(r *metastore.Runs, t *metastore.Topic, now int64) {
 	if r.ScheduledAt != t.ScheduledAt {
-		r.ScheduledAt = t.ScheduledAt
-		r.Through = max(r.Through, min(t.ScheduledAt, now)) // the editing node's clock may be ahead
-		r.GapStart, r.GapEnd = 0, 0
+		r.ScheduledAt, r.Start = t.ScheduledAt, t.ScheduledAt
+	}
+	if r.Start > now+clockSlack { // a clock was ahead at the edit
+		r.Start = now
 	}
 	if r.Claim.IsOpen() && r.Claim.Incarnation != t.ID {
 		closeClaim(r) // the first attempt may have been delivered, and no repeat would be recognized
 	}
 }
 
-// pending returns the bounds, both excluded, of the occurrences that can still be claimed.
-func pending(r *metastore.Runs, c cron.Schedule, now int64) (after, before int64) {
-	if now < r.GapEnd-clockSlack && c.Next(r.GapStart) < r.GapEnd {
-		return r.GapStart, r.GapEnd
+// pending returns the time after which occurrences can still be claimed. inGap is set if the clocks
+// have come back to those that were skipped.
+func pending(r *metastore.Runs, c cron.Schedule, now int64) (after int64, inGap bool) {
+	if after := max(r.GapStart, r.Start); now < r.GapEnd-clockSlack && c.Next(after) < r.GapEnd {
+		return after, true
 	}
-	return r.Through, 1 << 62
+	return max(r.Through, r.Start), false
 }
 
 // due returns the occurrence that should be claimed now, if there is one.
@@ -40,10 +42,10 @@ func due(r *metastore.Runs, c cron.Schedule, now int64) (occurrence int64, found
 // open records the claim of the occurrence that is due. It returns the first occurrence that is
 // given up for it, or 0.
 func open(r *metastore.Runs, c cron.Schedule, now int64, claim metastore.Claim) (missed int64) {
-	after, before := pending(r, c, now)
+	after, inGap := pending(r, c, now)
 	first := c.Next(after)
 	switch {
-	case before == r.GapEnd:
+	case inGap:
 		r.GapStart = claim.Occurrence
 	case first < claim.Occurrence:
 		r.GapStart, r.GapEnd = after, claim.Occurrence

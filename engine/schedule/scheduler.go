@@ -104,12 +104,13 @@ func (s *Scheduler) round() env.Instant {
 	wait := tick
 	for _, e := range s.entries {
 		if e.err != nil {
-			s.report(e, now.Unix()/3600*3600, e.err)
+			s.report(e, e.topic.ScheduledAt, e.err) // once for each edit
 			continue
 		}
-		runs := state.Runs(e.topic.Name)
-		_, isDue := due(&runs, e.cron, now.Unix())
-		if isDue || runs.Claim.IsOpen() || runs.ScheduledAt != e.topic.ScheduledAt {
+		stored := state.Runs(e.topic.Name)
+		runs := stored
+		follow(&runs, e.topic, now.Unix())
+		if _, isDue := due(&runs, e.cron, now.Unix()); isDue || runs.Claim.IsOpen() || runs != stored {
 			s.start(e, now)
 		}
 	}

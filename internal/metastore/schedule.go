@@ -75,7 +75,9 @@ func (s *State) checkScheduling(e *entry) error {
 type Runs struct {
 	// ScheduledAt is the value in the topic's [Scheduling] that the record has taken into account.
 	ScheduledAt int64 `json:"scheduled_at,omitempty"`
-	// The occurrences up to Through have been claimed or skipped.
+	// Start is that time by the scheduler's clock. Only later occurrences count.
+	Start int64 `json:"start,omitempty"`
+	// Through is the latest occurrence that has ever been claimed.
 	Through int64 `json:"through,omitempty"`
 	// The occurrences between GapStart and GapEnd, both excluded, are the last that were skipped.
 	GapStart int64 `json:"gap_start,omitempty"`

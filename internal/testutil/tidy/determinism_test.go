@@ -46,6 +46,7 @@ var simulated = []string{
 	"internal/openfiles",
 	"internal/record",
 	"engine/routing",
+	"engine/schedule",
 	"internal/secretbox",
 	"internal/statefile",
 	"internal/zeroed",
@@ -72,6 +73,7 @@ var notSimulated = []string{
 	"server/internal/plainhttp", "internal/certs",
 	"server/broker/auth", "server/broker/auth/sigv4", "server/broker/schema", "server/declare",
 	"internal/textfile", "internal/phrase", "server/declare/terms",
+	"internal/cron", // it only computes, once it has read the rules of a zone
 }
 
 // requestImports are allowed under server, whose handlers need their types. bannedNames has what

@@ -31,7 +31,8 @@ env, internal/record, internal/invariant, internal/zeroed, internal/minheap < in
 env < internal/pace # every rate limit shares it
 inflight, internal/pace, internal/minheap < engine/ledger # it decides what is due, and never reads a message
 NONE < internal/phrase # any layer can name the fields in its errors
-env, internal/base, internal/phrase, internal/treemap < internal/metastore # metadata is independent of message storage
+NONE < internal/cron # occurrences depend only on an expression and a zone
+env, internal/base, internal/cron, internal/phrase, internal/treemap < internal/metastore # metadata is independent of message storage
 env, internal/invariant, internal/fifo < engine/waitqueue # waiters depend only on tasks and clocks
 env, internal/statefile < engine/age # message ages depend only on clocks, and the file that remembers them
 internal/pace < server/internal/admit # it counts units, whatever the resource
@@ -44,7 +45,8 @@ wal, segment, engine/ledger, committer, internal/metastore, engine/waitqueue < e
 engine/event, engine/age, internal/statefile < engine/topicdir # directories follow the metastore, not requests
 engine/topicdir < cluster/metaraft # uses real goroutines, sockets and clocks, so only binaries link it
 engine/dispatch, internal/metastore < engine/routing # the engine and the cluster meet through its interfaces
-engine/event, engine/age, engine/dispatch < engine/private # the engine shares these types with the cluster, not with applications
+engine/event < engine/schedule # it decides what is due, and leaves partitions and clocks to its host
+engine/schedule, engine/age, engine/dispatch < engine/private # the engine shares these types with the cluster, not with applications
 env < engine/internal/task # it runs any work
 engine/private < engine/internal/space # it counts bytes, whoever writes them
 inflight, engine/dispatch < engine/internal/entry # formats are fuzzed without an engine
