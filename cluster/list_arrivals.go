@@ -37,7 +37,8 @@ var (
 
 // Copier copies the messages of parents to their children.
 type Copier interface {
-	// AwaitCopies waits briefly for a child to copy what its parent has, and reports whether it has.
+	// AwaitCopies waits briefly for a child to copy what its parent has, and reports whether it
+	// has.
 	AwaitCopies(child string) bool
 	// Cursors returns the first offset that a child has not copied, for each partition of its
 	// parent that could be asked.

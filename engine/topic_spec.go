@@ -173,12 +173,12 @@ type TopicSpec struct {
 	Ordered bool
 
 	// Schedule is a cron expression of five fields, such as "30 2 * * mon-fri". While the engine is
-	// open, the topic gets one message for each of its occurrences, and never early. After an outage
-	// it gets only the latest. The message has an ID that begins with [ScheduleIDPrefix], and the
-	// header [ScheduleHeader]. No size limit refuses it. Schedule implies Tracked.
+	// open, the topic gets one message for each of its occurrences, and never early. After an
+	// outage it gets only the latest. The message has an ID that begins with [ScheduleIDPrefix],
+	// and the header [ScheduleHeader]. No size limit refuses it. Schedule implies Tracked.
 	Schedule string
-	// TimeZone is the schedule's IANA zone; default UTC. Unless the expression matches every hour, a
-	// time that summer time repeats occurs once, and one that it skips occurs at the change.
+	// TimeZone is the schedule's IANA zone; default UTC. Unless the expression matches every hour,
+	// a time that summer time repeats occurs once, and one that it skips occurs at the change.
 	TimeZone        string
 	SchedulePayload string // at most 16 KiB of UTF-8; default "{}"
 

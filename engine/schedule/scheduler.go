@@ -21,14 +21,14 @@ const (
 
 // Host is the scheduler's view of its engine. Its methods may block, and run concurrently.
 type Host interface {
-	// SharedTime returns a time that the wall clocks of a majority of the voters have reached. ok is
-	// false if this node does not lead, or too few have responded.
+	// SharedTime returns a time that the wall clocks of a majority of the voters have reached. ok
+	// is false if this node does not lead, or too few have responded.
 	SharedTime() (now time.Time, ok bool)
 	// Choose returns a partition that takes the topic's messages, and prepares for a change to the
 	// metastore.
 	Choose(t *metastore.Topic) (partition int32, err error)
-	// Store commits the message of a claim, whose occurrence is at. After an error it may or may not
-	// be stored.
+	// Store commits the message of a claim, whose occurrence is at. After an error it may or may
+	// not be stored.
 	Store(t *metastore.Topic, claim metastore.Claim, at time.Time) error
 	// Emit passes an event to the listener.
 	Emit(event.Event)
