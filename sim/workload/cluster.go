@@ -64,8 +64,8 @@ func (f *clusterRun) formQuorum() {
 	}
 	f.quorum = quorum.New(f.w, founders...)
 	f.quorum.OnCommit = func(before, after *metastore.State) {
-		f.committed(before, after)
 		f.nodes[0].history.notice(before)
+		f.committed(before, after)
 	}
 	f.quorum.Lag.Max = f.plan.Cluster.Lag
 	f.check.StableLeader = f.quorum.StableLeader

@@ -34,11 +34,11 @@ type recorder struct {
 	lastOwed   owedAnswer
 }
 
-// settingsLog is what a recorder knows of the metadata. The recorder is not notified of changes. It
-// looks at the metadata before and after each client call, and dates a change to the interval since
-// its previous look.
+// settingsLog is what a recorder knows of the metadata. The recorder notices every version. It
+// looks at what the nodes have applied before and after each client call, and dates a change to the
+// interval since its previous look.
 type settingsLog struct {
-	state    *metastore.State // at the last look
+	state    *metastore.State // the last version that it has noticed
 	lookedAt time.Duration
 	current  map[string]history.Topic
 	// changes has every edit and purge so far. Every node has applied changes[:applied].
@@ -47,8 +47,7 @@ type settingsLog struct {
 	// revivals counts how often each incarnation has come back after its end, because the metadata
 	// was restored from a backup.
 	revivals map[engine.Incarnation]int
-	// seen has the incarnations that some look has found. One that was created and replaced between
-	// two looks is missing, and the history has no purge for it.
+	// seen has the incarnations of the versions that it has noticed.
 	seen map[engine.Incarnation]bool
 	// attaches has, by child, when its attach was first requested. That fixes the child's first
 	// message, perhaps long before the metadata changes.
@@ -104,12 +103,22 @@ func (h *recorder) metadata() *metastore.State {
 	return h.state
 }
 
-// notice records a version of the metadata that is about to be replaced. If no client makes a call
-// while that version is current, no look sees it, and the history could miss a child's whole link.
+// notice records a version of the metadata. It must get each one, in order: a node may still serve
+// a version that was replaced before any look. After a restore, the next one has a lower number.
 func (h *recorder) notice(state *metastore.State) {
-	if h.state != nil && state.Sequence() > h.state.Sequence() {
+	if state != h.state {
 		h.compare(h.state, state)
 		h.state = state
+	}
+}
+
+// follow has the recorder notice the versions in the store of a node that has just started, unless
+// a quorum reports them.
+func (h *recorder) follow(n *node) {
+	if f := h.run.cluster; n == h.nodes[0] && (f == nil || f.quorum == nil) {
+		store := n.engine.Metastore()
+		h.notice(store.State())
+		store.Watch(func() { h.notice(store.State()) })
 	}
 }
 
@@ -119,10 +128,7 @@ func (h *recorder) look() {
 	if state == nil {
 		return
 	}
-	if state != h.state {
-		h.compare(h.state, state)
-		h.state = state
-	}
+	h.notice(state)
 	h.lookedAt = h.now()
 
 	oldest := state.Sequence()

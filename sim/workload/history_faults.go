@@ -290,6 +290,7 @@ func (n *node) recordMove(key engine.Key) {
 // recordStart is called when n's process begins to serve.
 func (n *node) recordStart() {
 	n.openedAt = n.history.now()
+	n.history.follow(n)
 	n.endFault(openFault{what: down})
 	n.endFault(openFault{what: starting})
 	if last := len(n.outages) - 1; last >= 0 {

@@ -1,11 +1,15 @@
 package workload
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
+	"narad/internal/metastore"
 	"narad/sim/history"
 	"narad/sim/scenario"
 )
@@ -109,6 +113,39 @@ func TestDamageIsSkippedAndReported(t *testing.T) {
 			require.NoError(t, Run(Playing(&scenario.Run{Scenario: s, Seed: seed + 1})).Err)
 		}
 	}
+}
+
+// A pause lets requests pile up, which then change a topic several times before any client gets a
+// response. The node may serve each of those versions.
+func TestHistoryHasVersionsBetweenTwoCalls(t *testing.T) {
+	r := newRun(Options{Profile: SparseProfile, Seed: 1})
+	var limited *metastore.State
+	r.parts = append(r.parts, &part{audit: func() {
+		r.nodes[0].call("change topic", time.Minute, func(eng *engine.Internals) {
+			_, err := eng.CreateTopic(engine.TopicSpec{Name: "brief"})
+			assert.NoError(t, err)
+			_, err = eng.AlterTopic("brief", engine.TopicPatch{MaxSizeBytes: new(int64(300))})
+			assert.NoError(t, err)
+			limited = eng.Metastore().State()
+			assert.NoError(t, eng.DeleteTopic("brief"))
+		})
+	}})
+	require.NoError(t, r.drive())
+
+	h := r.recorders[0]
+	var limits []int64
+	for _, v := range h.Topics {
+		if v.Name == "brief" {
+			limits = append(limits, v.MaxSize)
+		}
+	}
+	assert.Equal(t, []int64{0, 300}, limits)
+	assert.True(t, slices.ContainsFunc(h.Calls, func(c history.Call) bool {
+		return c.Op == history.Purge && c.Topic == "brief"
+	}))
+
+	h.notice(limited)
+	require.True(t, h.state == limited, "a restore brings back a version with a lower number")
 }
 
 // Each of these has failed although the product was right.
