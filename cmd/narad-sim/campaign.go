@@ -93,7 +93,7 @@ func (f *flags) runSeeds(j *journal) (_ campaign.Summary, hashes []string) {
 	switch {
 	case f.json || f.hashes:
 	case c.Budget > 0:
-		p = newProgress(int(c.Budget.Seconds()), "s")
+		p = newTimedProgress(c.Budget)
 	default:
 		p = newProgress(c.Runs()-c.Earlier(), "seeds")
 	}
@@ -193,6 +193,7 @@ func (f *flags) summarize(r *results, s campaign.Summary, hashes []string) int {
 			faultTable(s.Total.Stats),
 			pointTable(s.Total.Stats),
 			waiverTable(s.Total),
+			strikeTable(s.Total.Goals),
 			workloadTable(s),
 			pairTable(s),
 			"\n")

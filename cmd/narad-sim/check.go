@@ -254,7 +254,7 @@ func (f *checkFlags) recordTo(ctx context.Context) (*history.History, error) {
 		os.Remove(f.file) // or it would stay empty if this process is killed
 	}
 
-	bar := newProgress(int(f.config.Duration.Seconds()), "s")
+	bar := newTimedProgress(f.config.Duration)
 	defer bar.clear()
 	f.config.Note = func(text string) {
 		bar.clear()

@@ -56,7 +56,9 @@ func goalTable(reached map[string]int, scope check.Scope) string {
 
 	var others []string
 	for _, name := range slices.Sorted(maps.Keys(reached)) {
-		if !check.IsGoal(name) && !strings.HasPrefix(name, workload.UseGoal) {
+		hasTable := strings.HasPrefix(name, workload.UseGoal) ||
+			strings.HasPrefix(name, workload.StrikeGoal)
+		if !check.IsGoal(name) && !hasTable {
 			others = append(others, fmt.Sprintf("%s %d", name, reached[name]))
 		}
 	}
@@ -204,6 +206,18 @@ func waiverTable(total workload.Result) string {
 	fmt.Fprint(t, "\nbudgets: the largest share that any run used\n")
 	for _, name := range slices.Sorted(maps.Keys(total.Budgets)) {
 		fmt.Fprintf(t, "  %s\t%.0f%%\n", name, 100*total.Budgets[name])
+	}
+	t.Flush()
+	return b.String()
+}
+
+// strikeTable shows how often each fault of single nodes struck.
+func strikeTable(reached map[string]int) string {
+	var b strings.Builder
+	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprint(t, "\nnode faults: how often each struck\n")
+	for _, name := range workload.LocalFaultNames() {
+		fmt.Fprintf(t, "  %s\t%d\n", name, reached[workload.StrikeGoal+name])
 	}
 	t.Flush()
 	return b.String()

@@ -147,7 +147,7 @@ func (f *crashFlags) search(ctx context.Context) (int, error) {
 	}
 
 	began := time.Now()
-	bar := newProgress(int(f.config.Budget.Seconds()), "s")
+	bar := newTimedProgress(f.config.Budget)
 	f.config.Progress = f.showProgress(bar)
 	fmt.Fprintln(os.Stderr, "recording the workload")
 	r, err := crash.Run(ctx, f.config)

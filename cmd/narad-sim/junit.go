@@ -13,6 +13,7 @@ type junitSuite struct {
 	Name       string          `xml:"name,attr"`
 	Tests      int             `xml:"tests,attr"`
 	Failures   int             `xml:"failures,attr"`
+	Errors     int             `xml:"errors,attr"`
 	Time       float64         `xml:"time,attr"`
 	Properties []junitProperty `xml:"properties>property"`
 	Cases      []junitCase     `xml:"testcase"`
@@ -27,6 +28,7 @@ type junitCase struct {
 	Class   string        `xml:"classname,attr"`
 	Name    string        `xml:"name,attr"`
 	Failure *junitFailure `xml:"failure"`
+	Error   *junitFailure `xml:"error"`
 }
 
 type junitFailure struct {
@@ -36,11 +38,19 @@ type junitFailure struct {
 
 // add adds a test case, which has passed if failure is nil.
 func (s *junitSuite) add(class, name string, failure *junitFailure) {
-	s.Cases = append(s.Cases, junitCase{class, name, failure})
+	s.Cases = append(s.Cases, junitCase{Class: class, Name: name, Failure: failure})
 	s.Tests++
 	if failure != nil {
 		s.Failures++
 	}
+}
+
+// addError adds a test case that could not run.
+func (s *junitSuite) addError(class, name string, err error) {
+	cause := &junitFailure{"it cannot be played", err.Error()}
+	s.Cases = append(s.Cases, junitCase{Class: class, Name: name, Error: cause})
+	s.Tests++
+	s.Errors++
 }
 
 func (s *junitSuite) write(path, commit string) error {

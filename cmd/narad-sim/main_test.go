@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -38,6 +39,21 @@ func TestTable(t *testing.T) {
 	for _, part := range []string{"seeds", "3 with equal trace hashes", "times real time", "process crashes", "redeliveries"} {
 		require.Contains(t, text, part)
 	}
+	require.NotContains(t, text, "porcupine", "the totals that follow have that count")
+}
+
+func TestTablesCountTheFaultsOfSingleNodes(t *testing.T) {
+	c := campaign.Campaign{First: 1, Seeds: 3, Profile: workload.NodeProfile}
+	text := strikeTable(c.Run(func(workload.Result) {}).Total.Goals)
+	for _, name := range workload.LocalFaultNames() {
+		require.Contains(t, text, name)
+	}
+	require.Regexp(t, `(?m) [1-9]\d*$`, text)
+}
+
+func TestProgressStopsAtItsBudget(t *testing.T) {
+	require.Equal(t, "60/60 s", newTimedProgress(time.Minute).count(75))
+	require.Equal(t, "75/75 seeds", newProgress(60, "seeds").count(75), "a campaign may add seeds")
 }
 
 func TestMutantChoice(t *testing.T) {

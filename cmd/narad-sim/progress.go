@@ -18,6 +18,7 @@ type progress struct {
 	bar      *progressbar.ProgressBar // nil without a terminal
 	total    int
 	unit     string
+	isTimed  bool // total is a time limit, which the last piece of work may overrun
 	lastLine time.Time
 }
 
@@ -35,6 +36,13 @@ func newProgress(total int, unit string) *progress {
 	return p
 }
 
+// newTimedProgress returns a progress whose units are the seconds of a time limit.
+func newTimedProgress(limit time.Duration) *progress {
+	p := newProgress(int(limit.Seconds()), "s")
+	p.isTimed = true
+	return p
+}
+
 // set records that done units are complete; the remaining arguments format a status text.
 func (p *progress) set(done int, format string, args ...any) {
 	switch {
@@ -44,8 +52,15 @@ func (p *progress) set(done int, format string, args ...any) {
 		p.bar.Set(min(done, p.total))
 	case time.Since(p.lastLine) >= logInterval:
 		p.lastLine = time.Now()
-		fmt.Fprintf(os.Stderr, "%d/%d %s, %s\n", done, max(done, p.total), p.unit, fmt.Sprintf(format, args...))
+		fmt.Fprintf(os.Stderr, "%s, %s\n", p.count(done), fmt.Sprintf(format, args...))
 	}
+}
+
+func (p *progress) count(done int) string {
+	if p.isTimed {
+		done = min(done, p.total)
+	}
+	return fmt.Sprintf("%d/%d %s", done, max(done, p.total), p.unit)
 }
 
 // clear erases the bar, so that other output starts on a clean line.

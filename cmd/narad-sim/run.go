@@ -144,31 +144,30 @@ func (f *runFlags) run() int {
 		return f.compareCosts()
 	}
 
+	const class = "narad-sim.scenarios"
 	start, suite := time.Now(), junitSuite{Name: "narad-sim run"}
 	var all verdict
+	var unplayed []string
 	for i := 0; i < len(files) && !all.interrupted; i++ {
 		f.file = files[i]
 		if len(files) > 1 {
 			fmt.Printf("==> %s\n", f.file)
 		}
 		v, failure, err := f.play()
-		switch {
-		case err != nil && len(files) == 1 && f.junit == "":
-			return cannotRun(err)
-		case err != nil: // it must not hide the verdicts of the others
+		if err != nil { // it must not hide the verdicts of the others
 			cannotRun(err)
-			v.what = f.file
-			v.fail("", "it cannot be played")
-			failure = &junitFailure{"it cannot be played", err.Error()}
+			suite.addError(class, filepath.ToSlash(f.file), err)
+			unplayed = append(unplayed, f.file)
+			continue
 		}
-		suite.add("narad-sim.scenarios", filepath.ToSlash(f.file), failure)
+		suite.add(class, filepath.ToSlash(f.file), failure)
 		if len(files) == 1 {
 			all = v
 			break
 		}
 		v.write(os.Stdout)
 		fmt.Println()
-		all.what, all.interrupted = english.Plural(i+1, "scenario", ""), v.interrupted
+		all.what, all.interrupted = english.Plural(i+1-len(unplayed), "scenario", ""), v.interrupted
 		if failure != nil {
 			all.fail(v.next, f.file)
 		}
@@ -179,6 +178,12 @@ func (f *runFlags) run() int {
 		if err := suite.write(f.junit, commit()); err != nil {
 			return cannotRun(err)
 		}
+	}
+	if len(unplayed) > 0 && len(files) > 1 {
+		cannotRun(fmt.Errorf("cannot play %s", strings.Join(unplayed, ", ")))
+	}
+	if len(unplayed) > 0 && len(all.failures) == 0 {
+		return exitUsage
 	}
 	return all.write(os.Stdout)
 }

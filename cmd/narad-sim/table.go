@@ -56,7 +56,6 @@ func table(s campaign.Summary, c campaign.Campaign) string {
 	row("engine", "%d commits, %d leases, %d deliveries seen by clients; %d quiescence checks",
 		x.Commits, x.Leases, x.Delivered, x.QuiescenceChecks)
 	row("redeliveries", "%s", counts(x.Causes))
-	row("porcupine", "%d histories linearizable, %d timed out", x.Histories, x.UnknownHistories)
 	row("corrupt records", "%d skipped", x.Corrupt)
 	t.Flush()
 	return b.String()

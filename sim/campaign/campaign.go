@@ -349,7 +349,6 @@ func sum(t *workload.Result, r workload.Result) {
 	t.QuiescenceChecks += r.QuiescenceChecks
 	t.GracefulStops += r.GracefulStops
 	t.RecoveryCrashes += r.RecoveryCrashes
-	t.Histories += r.Histories
 	t.UnknownHistories += r.UnknownHistories
 	for g, n := range r.Goals { // order-free: sums
 		t.Goals[g] += n

@@ -12,9 +12,9 @@ type Verdict struct {
 	// Violations has the broken promises, the earliest first. It has at most 100.
 	Violations []*Violation
 	Tally      Tally
-	// Linearizable is how many stored copies and ordered keys have passed their models. Undecided
-	// is how many porcupine has given up on, after 10 s each. A history with any has not passed.
-	Linearizable, Undecided int
+	// Undecided is how many stored copies and ordered keys porcupine has given up on, after 10 s
+	// each. A history with any has not passed.
+	Undecided int
 	// Undrained is how many accepted messages may be lost or may still be waiting: they were not
 	// settled, no waiver covers them, and their topic was not drained after them. A message counts
 	// once for each topic that owes it.

@@ -153,7 +153,6 @@ func (c *checker) checkCopy(k *storedCopy) {
 	}
 	if !overlap {
 		if stuck, _ := replay(steps); stuck == nil {
-			c.verdict.Linearizable++
 			return
 		}
 	}
@@ -173,15 +172,10 @@ func (c *checker) isIllegal(p Promise, model porcupine.Model, ops []porcupine.Op
 	if result == porcupine.Illegal {
 		result = porcupine.CheckOperationsTimeout(model, ops, searchTime)
 	}
-	switch result {
-	case porcupine.Ok:
-		c.verdict.Linearizable++
-	case porcupine.Unknown:
+	if result == porcupine.Unknown {
 		c.verdict.Undecided++
-	default:
-		return true
 	}
-	return false
+	return result == porcupine.Illegal
 }
 
 // withoutTies returns ops with the equal times put in the order of the slice. A simulated call may

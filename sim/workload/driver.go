@@ -115,7 +115,7 @@ func (r *run) withTraffic(script func()) {
 func (r *run) finalChecks() error {
 	for _, h := range r.recorders {
 		unknown, err := h.lifecycles.check(h.nodes[0].site())
-		if r.verdict.Unknown += unknown; err != nil {
+		if r.undecided += unknown; err != nil {
 			return err
 		}
 	}

@@ -72,6 +72,7 @@ func (n *node) strike() {
 	fault := pick(n.run.w, localFaults()...)
 	if n.run.tryEnterPart(faultPart, "strike: "+fault.name) {
 		n.run.w.Logf("strike: %s at %s", fault.name, n.name)
+		n.check.Goal(StrikeGoal + fault.name)
 		fault.local(n)
 	}
 }

@@ -469,6 +469,14 @@ func FaultNames() (names []string) {
 	return names
 }
 
+// LocalFaultNames lists the faults from which single nodes draw.
+func LocalFaultNames() (names []string) {
+	for _, f := range localFaults() {
+		names = append(names, f.name)
+	}
+	return slices.Compact(names)
+}
+
 // localFaults lists the faults from which single nodes draw, each as often as its weight.
 func localFaults() (list []fault) {
 	for _, f := range faultTable {

@@ -369,8 +369,7 @@ func (r *run) checkHistories() error {
 
 		v := history.Check(&h.History)
 		r.promises.Add(v.Tally)
-		r.verdict.Checked += v.Linearizable
-		r.verdict.Unknown += v.Undecided
+		r.undecided += v.Undecided
 		for _, broken := range v.Violations {
 			if err := violationOf(broken); !r.w.Tolerates(err) {
 				return err

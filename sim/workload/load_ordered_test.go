@@ -16,7 +16,7 @@ func TestOrderedProfiles(t *testing.T) {
 		ran := runSeeds(t, profile, testsize.Pick(1, 2, 12))
 		requireRepeatable(t, ran)
 		for _, r := range ran {
-			require.Positive(t, r.Histories)
+			require.Positive(t, r.Promises.Searched())
 		}
 	}
 }

@@ -21,6 +21,7 @@ func init() {
 const (
 	FeatureGoal = "feature: "
 	FaultGoal   = "fault: "
+	StrikeGoal  = "strike: " // a fault of [LocalFaultNames]
 )
 
 // feature names an optional part of a plan. Those below occur in cluster runs.

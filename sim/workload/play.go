@@ -154,7 +154,7 @@ func (r *run) tellScenario(err error) error {
 	if r.scenario == nil {
 		return err
 	}
-	if err == nil && r.verdict.Unknown > 0 {
+	if err == nil && r.undecided > 0 {
 		err = errors.New("a history check timed out")
 	}
 	r.scenario.Promises, r.scenario.Costs, r.scenario.Err = r.promises, r.meter.costs(), err

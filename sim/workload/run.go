@@ -128,7 +128,7 @@ type Result struct {
 	GracefulStops                     int
 	Corrupt                           int // records skipped as corrupt
 	RecoveryCrashes                   int
-	Histories, UnknownHistories       int
+	UnknownHistories                  int
 
 	// EndedEarly is set if the run's disk violated an assumption of the delivery contract.
 	EndedEarly bool
@@ -159,12 +159,12 @@ type run struct {
 	nodes     []*node
 	cluster   *clusterRun // nil in the workloads that only have single nodes
 	parts     []*part
-	listening []*part                        // those with an event hook
-	added     []engine.TopicSpec             // topics that parts have added to those of the plan
-	copying   []string                       // the child topics whose deliveries check.Children judges
-	hiding    time.Duration                  // how long a scenario's leases, delays and clock steps can hide a message
-	checkers  []*check.Node                  // of all volumes that ever existed
-	verdict   struct{ Checked, Unknown int } // the histories that porcupine decided, and did not
+	listening []*part            // those with an event hook
+	added     []engine.TopicSpec // topics that parts have added to those of the plan
+	copying   []string           // the child topics whose deliveries check.Children judges
+	hiding    time.Duration      // how long a scenario's leases, delays and clock steps can hide a message
+	checkers  []*check.Node      // of all volumes that ever existed
+	undecided int                // the histories that porcupine has given up on
 	spending  spending
 	stopping  bool // the traffic has ended, and clients must finish
 	draining  bool // the faults have ended
@@ -338,8 +338,7 @@ func (r *run) result(o Options, err error) Result {
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
-	res.Histories = r.verdict.Checked
-	res.UnknownHistories = r.verdict.Unknown
+	res.UnknownHistories = r.undecided
 	res.Checks = r.messages.Checks()
 	for _, counts := range r.counted {
 		res.Checks.Add(counts())
