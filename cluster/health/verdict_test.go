@@ -8,6 +8,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine/private"
+	"narad/engine/schedule"
 	"narad/internal/metastore"
 )
 
@@ -22,6 +23,7 @@ func TestVerdict(t *testing.T) {
 	capped := Partition{Backlog: Backlog{Waiting: 5, Leased: 2, AckedAhead: 9, First: 17}}
 	limited := Partition{Backlog: Backlog{Waiting: 3, WaitingFor: private.LimitRate}, Age: time.Hour}
 	retrying := Partition{Retrying: 100}
+	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
 	damage := func(s private.ScrubState) *cluster.Signs {
 		return &cluster.Signs{Damage: map[int32]private.ScrubState{2: s}}
 	}
@@ -43,6 +45,12 @@ func TestVerdict(t *testing.T) {
 		"a dead node":          {Topic: Topic{Partitions: parts{idle, {Unavailable: true}}}, want: []Kind{Unavailable + "!", NoConsumers}},
 		"dead letters":         {Topic: Topic{Partitions: parts{idle}, TakesDeadLetters: true}, want: []Kind{DeadLetters}},
 		"paused":               {metastore.Topic{DeliveryPaused: true}, Topic{Partitions: parts{idle, {Expiring: true}}}, []Kind{Expiring + "!", Paused}},
+
+		"a run is due":     {Topic: Topic{Schedule: &schedule.Status{At: at(60), Next: at(0)}}},
+		"it is overdue":    {Topic: Topic{Schedule: &schedule.Status{At: at(61), Next: at(0)}}, want: []Kind{MissedRun + "!"}},
+		"it ran early":     {Topic: Topic{Schedule: &schedule.Status{At: at(0), Last: at(61), Next: at(1e5)}}, want: []Kind{MissedRun}},
+		"missed at night":  {Topic: Topic{Schedule: &schedule.Status{At: at(3e4), Last: at(0), MissedAt: at(9), Next: at(1e5)}}, want: []Kind{MissedRun}},
+		"it has run since": {Topic: Topic{Schedule: &schedule.Status{At: at(3e4), Last: at(60), MissedAt: at(9), Next: at(1e5)}}},
 
 		"one retry":            {Topic: Topic{Partitions: parts{{Retrying: 1}}, Signs: signs{{Failed: []float32{0.5}}}}},
 		"some failures":        {Topic: Topic{Partitions: parts{retrying}, Signs: signs{{Acked: []float32{50}, Failed: []float32{20}}}}},

@@ -1,7 +1,6 @@
 package schedule
 
 import (
-	"errors"
 	"sync"
 	"time"
 
@@ -36,12 +35,13 @@ type Host interface {
 
 // Scheduler runs the schedules of all topics. It is safe for concurrent use.
 type Scheduler struct {
-	env   *env.Env
-	meta  metastore.Store
-	host  Host
-	loop  *env.Loop
-	tasks *env.Group
-	slots *env.Semaphore
+	env     *env.Env
+	meta    metastore.Store
+	host    Host
+	records recorder
+	loop    *env.Loop
+	tasks   *env.Group
+	slots   *env.Semaphore
 
 	// Only loop uses these.
 	seen    *metastore.State
@@ -63,7 +63,7 @@ type entry struct {
 // New returns a scheduler that does nothing until [Scheduler.Wake].
 func New(e *env.Env, meta metastore.Store, host Host) *Scheduler {
 	return &Scheduler{
-		env: e, meta: meta, host: host,
+		env: e, meta: meta, host: host, records: recorder{meta: meta, proposing: e.NewMutex()},
 		loop: e.NewLoop(), tasks: e.NewGroup(), slots: e.NewSemaphore(maxRunning),
 		running: map[string]bool{}, failing: map[string]int64{},
 	}
@@ -189,18 +189,18 @@ func (s *Scheduler) run(e *entry, now time.Time) (occurrence int64, err error) {
 		return claim.Occurrence, err
 	}
 	s.env.Point("schedule: stored, claim not closed")
-	return claim.Occurrence, s.meta.Propose(metastore.EditRuns(name, func(_ *metastore.Topic, r *metastore.Runs) {
+	return claim.Occurrence, s.records.edit(name, func(_ *metastore.Topic, r *metastore.Runs) {
 		if r.Claim == claim {
 			closeClaim(r)
 		}
-	}))
+	})
 }
 
 // claim opens the wanted claim if its occurrence is still due, and returns the claim that is open
 // then. Even without a change, the proposal confirms that this is not one that was closed long ago.
 func (s *Scheduler) claim(e *entry, now int64, wanted metastore.Claim) (claim metastore.Claim, err error) {
 	var missed int64
-	err = s.meta.Propose(metastore.EditRuns(e.topic.Name, func(t *metastore.Topic, r *metastore.Runs) {
+	err = s.records.edit(e.topic.Name, func(t *metastore.Topic, r *metastore.Runs) {
 		claim, missed = metastore.Claim{}, 0
 		if t.ID != e.topic.ID || t.Scheduling != e.topic.Scheduling {
 			return // the next round has the new settings
@@ -210,7 +210,7 @@ func (s *Scheduler) claim(e *entry, now int64, wanted metastore.Claim) (claim me
 			missed = open(r, e.cron, now, wanted)
 		}
 		claim = r.Claim
-	}))
+	})
 	if err == nil && missed != 0 {
 		s.host.Emit(event.RunsMissed{
 			Topic: e.topic.Name, First: time.Unix(missed, 0), Instead: time.Unix(claim.Occurrence, 0),
@@ -222,7 +222,7 @@ func (s *Scheduler) claim(e *entry, now int64, wanted metastore.Claim) (claim me
 // report emits the first failure of each occurrence.
 func (s *Scheduler) report(e *entry, occurrence int64, err error) {
 	name := e.topic.Name
-	failed := err != nil && occurrence != 0 && !errors.Is(err, metastore.ErrNotFound) && !s.loop.Stopped()
+	failed := err != nil && occurrence != 0 && !s.loop.Stopped()
 	s.mu.Lock()
 	isNew := failed && s.failing[name] != occurrence
 	if failed {

@@ -41,7 +41,7 @@ type Change struct {
 	Member     *Member         `json:"member,omitempty"`
 	Remote     *Remote         `json:"remote,omitempty"`
 	AccessKey  *AccessKey      `json:"access_key,omitempty"`
-	Runs       *runsStep       `json:"runs,omitempty"`
+	Runs       []runsStep      `json:"runs,omitempty"`
 	ParentLink *ParentLink     `json:"tie,omitempty"`
 	UpTo       uint64          `json:"up_to,omitempty"` // a state sequence number
 	// AvoidTargets keeps a child's new partitions off the targets of its parent's moves. It is part
@@ -81,8 +81,6 @@ func (c Change) Name() string {
 		return c.ParentLink.Child
 	case c.Move != nil:
 		return c.Move.Topic
-	case c.Runs != nil:
-		return c.Runs.Topic
 	case c.Member != nil:
 		return c.Member.ID
 	}

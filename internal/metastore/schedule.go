@@ -122,35 +122,43 @@ func (s *State) Scheduled() iter.Seq[*Topic] {
 
 const opSetRuns = "set-runs"
 
-// runsStep is the subject of an opSetRuns.
+// runsStep is one topic's part of an opSetRuns.
 type runsStep struct {
 	Topic string `json:"topic"`
 	Runs  Runs   `json:"runs"`
 }
 
-// EditRuns plans a change to the record of a topic's schedule. edit may be called several times,
-// and must not modify the topic. The error is ErrNotFound if the topic or its schedule is gone.
-func EditRuns(topic string, edit func(*Topic, *Runs)) Plan {
-	return func(s *State) (Change, error) {
-		e := s.entry(topic)
-		if e == nil || e.Schedule == "" {
-			return Change{}, ErrNotFound
+// RunsEdit changes the record of a topic's schedule. Edit may be called several times, and must not
+// modify the topic. If the topic or its schedule is gone, it gets zero values, and has no effect.
+type RunsEdit struct {
+	Topic string
+	Edit  func(*Topic, *Runs)
+}
+
+// EditRuns plans one change for the edits of different topics.
+func EditRuns(edits []RunsEdit) Plan {
+	return func(s *State) (c Change, _ error) {
+		for _, edit := range edits {
+			e := s.entry(edit.Topic)
+			if e == nil || e.Schedule == "" {
+				edit.Edit(&Topic{}, &Runs{})
+				continue
+			}
+			runs := e.Runs
+			if edit.Edit(&e.Topic, &runs); runs != e.Runs {
+				c.Op, c.Runs = opSetRuns, append(c.Runs, runsStep{edit.Topic, runs})
+			}
 		}
-		runs := e.Runs
-		if edit(&e.Topic, &runs); runs == e.Runs {
-			return Change{}, nil
-		}
-		return Change{Op: opSetRuns, Runs: &runsStep{topic, runs}}, nil
+		return c, nil
 	}
 }
 
 func (s *State) setRuns(c *Change) error {
-	if c.Runs == nil {
-		return fmt.Errorf("%w: %s is missing its record", ErrInvalid, c.Op)
+	for _, step := range c.Runs {
+		if e := s.entry(step.Topic); e == nil || e.Schedule == "" {
+			return ErrNotFound
+		}
+		s.editEntry(step.Topic).Runs = step.Runs
 	}
-	if e := s.entry(c.Runs.Topic); e == nil || e.Schedule == "" {
-		return ErrNotFound
-	}
-	s.editEntry(c.Runs.Topic).Runs = c.Runs.Runs
 	return nil
 }
