@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/server/broker"
 	"narad/server/broker/auth"
 )
 
@@ -46,6 +47,17 @@ func TestOnlyAnAdminGivesADeadLetterItsOrigin(t *testing.T) {
 	}
 	do("boss", 202, restore, batch)
 	require.Contains(t, do("boss", 200, "GET /topics/dead/consume?wait=10s", ""), origin)
+}
+
+func TestOnlyAnAdminBeginsARestore(t *testing.T) {
+	do := restoreRig(t)
+	const log = `{"name":"` + broker.RestoreLog + `"}`
+	do("ann", 403, "POST /topics", log)
+	do("boss", 201, "POST /topics", log)
+	do("ann", 503, "POST /topics/dead/produce", "1")
+	do("ann", 503, "POST /topics/dead/produce/batch", `{"messages":[{"payload":1}]}`)
+	do("boss", 204, "DELETE /topics/"+broker.RestoreLog, "")
+	do("ann", 202, "POST /topics/dead/produce", "1")
 }
 
 func TestOnlyAnAdminHandlesPasswordHashes(t *testing.T) {

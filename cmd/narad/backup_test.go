@@ -285,7 +285,7 @@ func TestRestoreContinuesWithoutRepeats(t *testing.T) { // MSG-09
 	dir, handler := smallBackup(t, jobs), newHandler(t)
 	var answers atomic.Int64 // the batches that get their response
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "/messages/restore") && answers.Add(-1) < 0 {
+		if r.URL.Path == "/v1/topics/jobs/messages/restore" && answers.Add(-1) < 0 {
 			handler.ServeHTTP(httptest.NewRecorder(), r)
 			http.Error(w, "the node has gone", http.StatusBadGateway)
 			return
@@ -302,7 +302,8 @@ func TestRestoreContinuesWithoutRepeats(t *testing.T) { // MSG-09
 
 	require.Contains(t, restoreOneBatch().stderr, "run it again to continue")
 	require.Contains(t, narad("", "backup", t.TempDir(), server).stderr, "has not finished")
-	require.Contains(t, narad("", "restore", smallBackup(t, 1), server).stderr, "is not empty")
+	require.Contains(t, narad("", "restore", smallBackup(t, 1), server).stderr,
+		"the restore of another backup has not finished")
 	require.Contains(t, restoreOneBatch().stderr, "run it again to continue")
 	require.Equal(t, fmt.Sprintf("restored 1 topics, 0 users and %d messages\n", jobs),
 		restoreOneBatch().stdout)

@@ -18,8 +18,8 @@ import (
 )
 
 const restoreLong = `Give an empty cluster the users, topics and open messages of a directory that "narad backup" has
-written. Run it as the root user, before you start producers and workers. The whole backup is checked
-first, so one that is incomplete or damaged changes nothing.
+written. Run it as the root user. The whole backup is checked first, so one that is incomplete or
+damaged changes nothing. From then until the restore has finished, the cluster refuses produces.
 
 After an interruption, run the command again, from any machine. It continues where it stopped. See
 docs/operations/backup.md.`
@@ -32,6 +32,7 @@ type restore struct {
 
 	client   *client.Client // makes no retries; see [restore.retry]
 	manifest *manifest
+	id       string // of the backup
 	log      restoreLog
 }
 
@@ -53,7 +54,8 @@ func (a *app) restoreCommand() *cobra.Command {
 				return fmt.Errorf("nothing was restored: %w", err)
 			}
 			if err := r.run(ctx); err != nil {
-				return fmt.Errorf("the restore has not finished; run it again to continue: %w", err)
+				return fmt.Errorf("the restore has not finished, and the cluster refuses produces "+
+					"until it has; run it again to continue: %w", err)
 			}
 			r.note("%s", r.manifest.lacksText())
 			return r.print("restored %s\n", r.manifest.summary())
@@ -74,7 +76,7 @@ func (r *restore) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.manifest, r.log = m, restoreLog{restore: r, topic: restoreLogPrefix + id}
+	r.manifest, r.id, r.log = m, id, restoreLog{restore: r}
 	if m.Topics, err = inCreationOrder(m.Topics); err != nil {
 		return err
 	}
@@ -99,10 +101,17 @@ func (r *restore) checkCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(topics, func(t client.Topic) bool { return t.Name == r.log.topic }) {
+	isLog := func(t client.Topic) bool { return t.Name == broker.RestoreLog }
+	if slices.ContainsFunc(topics, isLog) {
+		if err := r.log.read(ctx); err != nil {
+			return err
+		}
+	}
+	if r.log.begun {
 		r.note("continuing the restore that an earlier run has begun")
 		return nil
 	}
+	topics = slices.DeleteFunc(topics, isLog)
 	users = slices.DeleteFunc(users, func(u client.User) bool { return u.Root })
 	switch {
 	case len(topics) > 0:
@@ -157,7 +166,7 @@ func inCreationOrder(topics []savedTopic) (sorted []savedTopic, _ error) {
 }
 
 func (r *restore) run(ctx context.Context) error {
-	if err := r.log.open(ctx); err != nil {
+	if err := r.log.begin(ctx); err != nil {
 		return err
 	}
 	for _, u := range r.manifest.Users {

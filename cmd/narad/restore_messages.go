@@ -12,6 +12,7 @@ import (
 
 	"narad/client"
 	"narad/cmd/narad/messagefile"
+	"narad/server/broker"
 )
 
 // checkMessages reads a topic's export, so that no line stops the restore halfway.
@@ -101,68 +102,79 @@ func (r *restore) storeMessages(ctx context.Context, t *savedTopic) error {
 	}
 	// A batch ends at the same line in each run, so its first line can name it.
 	return inBatches(readLines(in, t.Messages-stored), func(lines []*messagefile.Line) error {
-		name := r.log.topic + "." + strconv.FormatInt(stored, 10)
+		name := r.id + "." + strconv.FormatInt(stored, 10)
 		if err := r.storeBatch(ctx, target, r.wait, name, lines); err != nil {
 			return err
 		}
 		stored += int64(len(lines))
 		progress.set(stored, t.Messages)
-		return r.log.record(ctx, restoreProgress{target.ID, stored})
+		return r.log.record(ctx, target.ID, stored)
 	})
 }
 
-// restoreLogPrefix begins the name of a restoreLog's topic. The rest names the backup.
-const restoreLogPrefix = "narad-restore-"
-
-// restoreLog is a topic that exists for as long as a restore has not finished, and says how far it
-// has got. It is in the cluster, so that a restore can continue on another machine or in a new
-// container, and never takes one cluster's progress for another's.
+// restoreLog is the topic [broker.RestoreLog], which says how far a restore has got. It is in the
+// cluster, so that a restore can continue on another machine or in a new container, and never takes
+// one cluster's progress for another's.
 type restoreLog struct {
 	*restore
-	topic  string
+	begun  bool             // by an earlier run
 	stored map[string]int64 // by earlier runs, for each topic's ID, which a purge changes
 }
 
-// restoreProgress is a message of a restoreLog.
+// restoreProgress is a message of a restoreLog. The first has only the backup.
 type restoreProgress struct {
-	TopicID string `json:"topic_id"`
-	Stored  int64  `json:"stored"`
+	Backup  string `json:"backup"`
+	BeganMs int64  `json:"began_ms"`
+	TopicID string `json:"topic_id,omitempty"`
+	Stored  int64  `json:"stored,omitempty"`
 }
 
-// open creates the topic if need be, and reads what earlier runs have recorded.
-func (l *restoreLog) open(ctx context.Context) error {
-	if err := l.create(ctx, l.topic, map[string]any{"tracked": true, "partitions": 1}); err != nil {
-		return err
-	}
+// read reads what earlier runs have recorded, and fails if they were of another backup.
+func (l *restoreLog) read(ctx context.Context) error {
 	l.stored = map[string]int64{}
-	e := &exporter{app: l.app, client: l.client, wait: l.wait, names: []string{l.topic}}
-	all := listing{topic: l.topic, filter: client.MessageFilter{All: true}}
+	e := &exporter{app: l.app, client: l.client, wait: l.wait, names: []string{broker.RestoreLog}}
+	all := listing{topic: broker.RestoreLog, filter: client.MessageFilter{All: true}}
 	all.Whole = true
 	err := e.list(ctx, all, func(m *client.OpenMessage, _ time.Time) error {
 		var p restoreProgress
-		err := json.Unmarshal(m.Message.Payload, &p)
-		l.stored[p.TopicID] = max(l.stored[p.TopicID], p.Stored)
-		return err
+		if err := json.Unmarshal(m.Message.Payload, &p); err != nil {
+			return err
+		}
+		if p.Backup != l.id {
+			return fmt.Errorf("the restore of another backup has not finished: run it again with "+
+				"the backup of %s, or begin again with an empty cluster",
+				time.UnixMilli(p.BeganMs).UTC().Format(time.RFC3339))
+		}
+		l.begun, l.stored[p.TopicID] = true, max(l.stored[p.TopicID], p.Stored)
+		return nil
 	})
 	if err == nil && len(e.omissions) > 0 {
-		return fmt.Errorf("cannot read its progress from the topic %s: %s", l.topic, e.omissions[0])
+		return fmt.Errorf("cannot read its progress from the topic %s: %s", all.topic, e.omissions[0])
 	}
 	return err
 }
 
-func (l *restoreLog) record(ctx context.Context, p restoreProgress) error {
-	payload, err := json.Marshal(p)
+// begin precedes every other change, and so closes the cluster to producers before it has a topic.
+func (l *restoreLog) begin(ctx context.Context) error {
+	err := l.create(ctx, broker.RestoreLog, map[string]any{"tracked": true, "partitions": 1})
 	if err != nil {
 		return err
 	}
-	return l.retry(ctx, func() error {
-		return l.client.Produce(ctx, client.Outgoing{Topic: l.topic, Payload: payload})
-	})
+	return l.record(ctx, "", 0)
+}
+
+func (l *restoreLog) record(ctx context.Context, topicID string, stored int64) error {
+	payload, err := json.Marshal(restoreProgress{l.id, l.manifest.BeganMs, topicID, stored})
+	if err != nil {
+		return err
+	}
+	entry := []client.Restored{{Outgoing: client.Outgoing{Payload: payload}}}
+	return l.retry(ctx, func() error { return l.client.RestoreBatch(ctx, broker.RestoreLog, entry) })
 }
 
 func (l *restoreLog) remove(ctx context.Context) error {
 	return l.retry(ctx, func() error {
-		if err := l.client.DeleteTopic(ctx, l.topic); !errors.Is(err, client.ErrNotFound) {
+		if err := l.client.DeleteTopic(ctx, broker.RestoreLog); !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
 		return nil // an attempt without a response has deleted it

@@ -60,6 +60,14 @@ func (c *Call) AdmitProduce(topic string, size int64) error {
 	return nil
 }
 
+// RestoreLog is the topic in which a restore keeps its progress. While it exists, the cluster
+// accepts only the messages of the backup, because a new one would overtake the older ones of its
+// key, in its topic or in a child, and would not be checked against the schemas, which come last.
+const RestoreLog = "narad-restore-in-progress"
+
+var errRestoring = Errorf(CodeUnavailable, "the cluster accepts no new messages until its restore "+
+	`has finished; if that was interrupted, run "narad restore" again`)
+
 // AdmitRestore is [Call.AdmitProduce] for a batch that returns from a backup. Its messages may go
 // straight into a delay child, name any sender, claim to have failed in any topic, and be kept from
 // the topic's children. Consumers and redrives trust all that, so it needs an admin.
@@ -437,6 +445,9 @@ func attributeBytes(messages []engine.Message) (size int64) {
 
 // admitDirect precedes every message that a client puts into a topic.
 func (c *Call) admitDirect(topic string) error {
+	if _, unfinished := c.b.state().Topic(RestoreLog); unfinished {
+		return errRestoring
+	}
 	if !c.produce.spare {
 		c.b.noteOwnJob(topic)
 	}

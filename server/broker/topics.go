@@ -60,7 +60,7 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 	if err := c.checkNewSchedule(spec.Name, scheduling, spec.Schema); err != nil {
 		return t, err
 	}
-	if n.Owner != "" {
+	if n.Owner != "" || spec.Name == RestoreLog {
 		if err := c.RequireAdmin(); err != nil {
 			return t, err
 		}
