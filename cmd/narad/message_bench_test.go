@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -140,6 +141,71 @@ func residentMB(pid int) float64 {
 	return float64(pages*os.Getpagesize()) / 1e6
 }
 
+// measureCommand runs the real binary, which must say that it has handled that many messages.
+func measureCommand(b *testing.B, messages int, args ...string) (took time.Duration, peakMB float64) {
+	binary, err := testcluster.Binary()
+	require.NoError(b, err)
+	cmd := exec.Command(binary, args...)
+	var output strings.Builder
+	cmd.Stdout, cmd.Stderr = &output, &output
+	began := time.Now()
+	require.NoError(b, cmd.Start())
+	ended := make(chan error)
+	go func() { ended <- cmd.Wait() }()
+	for {
+		select {
+		case err := <-ended:
+			require.NoError(b, err, output.String())
+			require.Contains(b, output.String(), fmt.Sprint(messages, " messages"))
+			return time.Since(began), peakMB
+		case <-time.After(20 * time.Millisecond):
+			peakMB = max(peakMB, residentMB(cmd.Process.Pid))
+		}
+	}
+}
+
+// BenchmarkBackupAndRestore moves the same jobs of 1 KiB to a new node twice: by an export and an
+// import, and by a backup and a restore. They are idempotent, which costs a restore the most.
+func BenchmarkBackupAndRestore(b *testing.B) {
+	total := 1_000_000
+	if testing.Short() {
+		total = 20_000
+	}
+	spec := client.TopicSpec{Name: "jobs", Retry: client.Retry{Tracked: true}}
+	old, c := realNode(b, b.TempDir())
+	_, err := c.CreateTopic(b.Context(), spec)
+	require.NoError(b, err)
+	payload := fmt.Appendf(nil, `{"body":"%s"}`, strings.Repeat("x", 1013))
+	batch := make([]client.Outgoing, 1000)
+	for first := 0; first < total; first += len(batch) {
+		for i := range batch {
+			batch[i] = client.Outgoing{ID: fmt.Sprint("order-", first+i), Payload: payload}
+		}
+		require.NoError(b, c.ProduceBatch(b.Context(), "jobs", batch))
+	}
+
+	seconds := func(name, server string, args ...string) float64 {
+		took, peakMB := measureCommand(b, total, append(args, "-s", server)...)
+		b.ReportMetric(took.Seconds(), name+"-s")
+		b.ReportMetric(peakMB*1e6/(1<<20), name+"-MiB")
+		return took.Seconds()
+	}
+	for b.Loop() {
+		file, dir := filepath.Join(b.TempDir(), "jobs.jsonl"), b.TempDir()
+		importing, c := realNode(b, b.TempDir())
+		_, err := c.CreateTopic(b.Context(), spec)
+		require.NoError(b, err)
+		plain := seconds("export", old.URL(), "message", "export", "jobs", "-o", file) +
+			seconds("import", importing.URL(), "message", "import", "jobs", "-f", file)
+		require.NoError(b, errors.Join(importing.Kill(), os.Remove(file)))
+
+		restoring, _ := realNode(b, b.TempDir())
+		whole := seconds("backup", old.URL(), "backup", dir) +
+			seconds("restore", restoring.URL(), "restore", dir)
+		b.ReportMetric(whole/plain, "ratio")
+	}
+}
+
 // BenchmarkExportAndImport moves a million messages of 1 KiB from one topic of a real node to
 // another, with the real commands. It then exports beside workers that use all the CPU they get.
 func BenchmarkExportAndImport(b *testing.B) {
@@ -148,8 +214,6 @@ func BenchmarkExportAndImport(b *testing.B) {
 		total = 5000
 	}
 	node, c := realNode(b, b.TempDir())
-	binary, err := testcluster.Binary()
-	require.NoError(b, err)
 	for _, name := range []string{"old", "new", "jobs"} {
 		_, err := c.CreateTopic(b.Context(), client.TopicSpec{Name: name, Retry: client.Retry{Tracked: true}})
 		require.NoError(b, err)
@@ -163,24 +227,9 @@ func BenchmarkExportAndImport(b *testing.B) {
 
 	file := filepath.Join(b.TempDir(), "old.jsonl")
 	measure := func(command string, args ...string) {
-		cmd := exec.Command(binary, append([]string{"-s", node.URL(), "message", command}, args...)...)
-		var output strings.Builder
-		cmd.Stdout, cmd.Stderr = &output, &output
-		began, peak := time.Now(), 0.0
-		require.NoError(b, cmd.Start())
-		ended := make(chan error)
-		go func() { ended <- cmd.Wait() }()
-		for running := true; running; {
-			select {
-			case err := <-ended:
-				require.NoError(b, err, output.String())
-				running = false
-			case <-time.After(20 * time.Millisecond):
-				peak = max(peak, residentMB(cmd.Process.Pid))
-			}
-		}
-		require.Contains(b, output.String(), fmt.Sprint(total, " messages"))
-		b.ReportMetric(float64(total)/time.Since(began).Seconds(), command+"s/s")
+		args = append([]string{"-s", node.URL(), "message", command}, args...)
+		took, peak := measureCommand(b, total, args...)
+		b.ReportMetric(float64(total)/took.Seconds(), command+"s/s")
 		b.ReportMetric(peak, command+"-MB")
 	}
 	for b.Loop() {
