@@ -45,6 +45,16 @@ type OpenMessage struct {
 	LastError string
 	// NoCopies means that the topic's children skip it, because it was redriven or restored.
 	NoCopies bool
+	// CopyOf is the parent's message that it is a copy of, if any. Dedup is set if it was produced
+	// idempotently, and the user is an admin. Both need [PageOptions.Complete].
+	CopyOf *Place
+	Dedup  *Dedup
+}
+
+// Place is where a topic stores a message.
+type Place struct {
+	Partition int   `json:"partition"`
+	Offset    int64 `json:"offset"`
 }
 
 // wireOpenMessage is an open message in the HTTP API's format.
@@ -61,6 +71,8 @@ type wireOpenMessage struct {
 	PayloadText   string `json:"payload_text"`
 	PayloadBase64 []byte `json:"payload_base64"`
 	NoCopies      bool   `json:"no_copies"`
+	CopyOf        *Place `json:"copy_of"`
+	Dedup         *Dedup `json:"dedup"`
 }
 
 func (m *OpenMessage) fromWire(w *wireOpenMessage) error {
@@ -73,7 +85,7 @@ func (m *OpenMessage) fromWire(w *wireOpenMessage) error {
 		return errForeign
 	}
 	err := m.Message.fromWire(&w.wireMessage)
-	m.NoCopies = w.NoCopies
+	m.NoCopies, m.CopyOf, m.Dedup = w.NoCopies, w.CopyOf, w.Dedup
 	m.Message.Payload = append(w.PayloadBase64, w.PayloadText...)
 	return err
 }

@@ -20,6 +20,17 @@ type Restored struct {
 	// Token, at most 128 bytes, makes it safe to repeat in a tracked topic: of the messages with
 	// the same Token and Key, only the first is delivered, within the deduplication window.
 	Token string `json:"token,omitempty"`
+	// SentMs is when it was first produced, which begins that window. The default is now.
+	SentMs int64 `json:"sent_at_ms,omitempty"`
+	// Dedup makes it its producer's again, who can then cancel it. Without a Token it is also
+	// idempotent as it was before, both for that producer and for a repeat of this call.
+	Dedup *Dedup `json:"dedup,omitempty"`
+}
+
+// Dedup is what the repeats of an idempotent message share with it, apart from its key.
+type Dedup struct {
+	Hash      []byte `json:"hash"`      // of its producer and its ID
+	Partition int64  `json:"partition"` // the one that its producer asked for, or negative
 }
 
 // RestoreBatch is like [Client.ProduceBatch] for messages from a backup, which a delay child

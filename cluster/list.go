@@ -13,6 +13,7 @@ import (
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/private"
+	"narad/internal/metastore"
 )
 
 // This file lists a topic's open messages, which are those that have not been settled yet. A list
@@ -59,6 +60,9 @@ type MessagePage struct {
 	// Skipped: corrupt records, nodes that may still hold messages, or a takeover during the list.
 	// It is empty unless [ListRequest.Complete] is set.
 	Omissions []string
+	// ParentPartitions has the partition of the topic's parent for each source in the origins of its
+	// copies. Their sequence numbers are offsets there. It too needs [ListRequest.Complete].
+	ParentPartitions map[uint32]int32
 }
 
 // SkippedPartition is a partition whose messages are partly or wholly missing from a list.
@@ -112,6 +116,9 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 	if r.Token == "" {
 		arriving, page.Omissions = n.awaitArrivals(r, end)
 	}
+	if r.Complete {
+		page.ParentPartitions = n.parentPartitions(r.Topic)
+	}
 	failed := failedOwners{}
 	var spent, waited time.Duration
 	size := 0
@@ -121,7 +128,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		part, err := n.listAt(at, failed, private.ListQuery{
 			From: c.next, End: cmp.Or(c.end, math.MaxInt64),
 			Filter: r.Filter, Limit: r.Limit - len(page.Messages), Whole: r.Whole, Complete: r.Complete,
-			Settled: r.StoredFrom != nil,
+			Settled: r.StoredFrom != nil, Origins: page.ParentPartitions != nil,
 		})
 		if waited < ownerWait && n.expectsNewOwner(at, err) {
 			n.env.Sleep(ownerPoll)
@@ -162,6 +169,21 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		page.Next, page.Progress = c.String(), (float64(c.partition-first)+within)/float64(end-first)
 	}
 	return page, nil
+}
+
+// parentPartitions returns [MessagePage.ParentPartitions], which is nil unless the topic is a child.
+func (n *Node) parentPartitions(child string) map[uint32]int32 {
+	s := n.State()
+	parent, isChild := s.Topic(s.Parent(child))
+	if !isChild || s.Knows(metastore.LevelBackup) != nil {
+		return nil
+	}
+	link, _ := s.Link(parent.Name, child)
+	partitions := map[uint32]int32{}
+	for p := range parent.Partitions {
+		partitions[link.Source(parent.ID, p, s.Placement(parent.Name).Of(p))] = p
+	}
+	return partitions
 }
 
 // takeovers returns a number that grows whenever a partition of the topic is taken over from a dead

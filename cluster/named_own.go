@@ -11,15 +11,15 @@ import (
 )
 
 // A message does not name its producer. But an idempotent one has a hash of its producer's name and
-// its ID, for deduplication, and no request can choose that hash. It is all that "own" means here.
+// its ID, for deduplication, and only an admin's restore can choose that hash. It is all that "own"
+// means here.
 
 // ownScanTime bounds the search for a user's own job.
 const ownScanTime = 20 * time.Second
 
 var (
 	errNoOwnJob = private.WithText("no job that you have produced with this ID is waiting: "+
-		"it has finished, is dead, was deleted or never existed, or else it was restored from a "+
-		"backup, and only the purge grant can remove it", private.ErrNotOpen)
+		"it has finished, is dead, was deleted or never existed", private.ErrNotOpen)
 	errOwnRunning = private.WithText("the job is running, so it cannot be cancelled", private.ErrLeased)
 	errHasCopies  = private.WithText("the job cannot be cancelled, because the topic's children "+
 		"would still run their copies", private.ErrWrongState)

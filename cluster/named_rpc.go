@@ -159,14 +159,17 @@ func (m *listCall) Fields(c *wire.Codec) {
 	wire.String(c, &m.Filter.Error)
 	wire.Int(c, &m.Limit)
 	wire.Bool(c, &m.Whole)
-	if c.More(m.Complete || m.Settled) {
+	if c.More(m.Complete || m.Settled || m.Origins) {
 		wire.Bool(c, &m.Complete)
 	}
-	if c.More(m.Settled) {
+	if c.More(m.Settled || m.Origins) {
 		wire.Bool(c, &m.Settled)
 	}
-	if c.More(m.Settled && m.Deletions) {
+	if c.More(m.Settled && m.Deletions || m.Origins) {
 		wire.Bool(c, &m.Deletions)
+	}
+	if c.More(m.Origins) {
+		wire.Bool(c, &m.Origins)
 	}
 }
 
@@ -176,11 +179,19 @@ func (m *listReply) Fields(c *wire.Codec) {
 	wire.Int(c, &m.Next)
 	wire.Int(c, &m.End)
 	wire.Int(c, &m.UnknownErrors)
-	if c.More(m.Corrupt > 0 || len(m.Deleted) > 0) {
+	hasOrigin := func(m private.OpenMessage) bool { return !m.Origin.IsZero() }
+	withOrigins := slices.ContainsFunc(m.Messages, hasOrigin)
+	if c.More(m.Corrupt > 0 || len(m.Deleted) > 0 || withOrigins) {
 		wire.Int(c, &m.Corrupt)
 	}
-	if c.More(len(m.Deleted) > 0) {
+	if c.More(len(m.Deleted) > 0 || withOrigins) {
 		wire.List(c, &m.Deleted, private.MaxDeleted, wire.Int)
+	}
+	if c.More(withOrigins) {
+		for i := range m.Messages {
+			wire.Int(c, &m.Messages[i].Origin.Log)
+			wire.Int(c, &m.Messages[i].Origin.Seq)
+		}
 	}
 }
 

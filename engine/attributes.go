@@ -241,12 +241,15 @@ func (t *topic) appendFields(dst segment.Fields, m *Message, nowMs int64) segmen
 		DelayMs: (m.Delay + time.Millisecond - 1).Milliseconds(), // rounded up, so never early
 	}
 	if r := m.Restored; r != nil {
-		a.DeadLetter, a.Redriven = r.DeadLetter, r.NoCopies
+		a.DeadLetter, a.Redriven, a.SentMs = r.DeadLetter, r.NoCopies, cmp.Or(r.SentMs, nowMs)
 	}
 	if m.ID == "" {
 		a.ID = t.engine.NewMessageID()
 	}
 	switch {
+	case m.Restored != nil && m.Restored.Hash != record.Hash{}:
+		a.Hash, a.Dedup = m.Restored.Hash, partition.DedupOf(settings, 0)
+		a.Dedup.Partition = m.Restored.Partition
 	case m.DedupID != "":
 		a.Hash = record.HashID("", m.DedupID)
 		a.Dedup = partition.DedupOf(settings, record.HashOnly)

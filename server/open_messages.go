@@ -51,11 +51,24 @@ func (s *Server) listMessages(x *exchange) error {
 		return err
 	}
 	out := append(x.Buffer(int64(512*len(page.Messages))), `{"messages":[`...)
+	// A hash would confirm a guess at the name of a message's producer.
+	withDedup := r.Complete && x.call.May(auth.Admin, "", "")
 	for i := range page.Messages {
 		if i > 0 {
 			out = append(out, ',')
 		}
-		out = x.appendOpenMessage(out, &page.Messages[i])
+		m := &page.Messages[i]
+		out = x.appendOpenMessage(out, m)
+		out = out[:len(out)-1] // the closing brace
+		if hash, idempotent := m.Fields.Hash(); idempotent && withDedup {
+			d, _ := m.Fields.Dedup()
+			out = appendBase64(append(out, `,"dedup":{"hash":`...), hash[:])
+			out = fmt.Appendf(out, `,"partition":%d}`, d.Partition)
+		}
+		if p, isCopy := page.ParentPartitions[m.Origin.Source()]; isCopy {
+			out = fmt.Appendf(out, `,"copy_of":{"partition":%d,"offset":%d}`, p, m.Origin.Seq)
+		}
+		out = append(out, '}')
 	}
 	out = append(out, `],"unavailable_partitions":[`...)
 	for i, skipped := range page.Skipped {

@@ -1152,6 +1152,8 @@ components:
         failures: {type: integer}
         last_error: {type: string}
         no_copies: {type: boolean, description: "The topic's children skip it, because it was redriven or restored."}
+        dedup: {$ref: "#/components/schemas/Dedup"}
+        copy_of: {$ref: "#/components/schemas/CopyOf"}
         payload_bytes: {type: integer, description: The size of the whole payload.}
         payload_text: {type: string, description: "The payload, if it is UTF-8."}
         payload_base64: {type: string, description: Any other payload.}
@@ -1272,6 +1274,25 @@ components:
         dead_letter: {$ref: "#/components/schemas/DeadLetter"}
         no_copies: {type: boolean, description: "The topic's children skip the message."}
         token: {type: string, description: "At most 128 bytes. A tracked topic drops a message that repeats a token within its deduplication window."}
+        sent_at_ms: {type: integer, format: int64, description: "When it was first produced, which begins that window. Default: now."}
+        dedup: {$ref: "#/components/schemas/Dedup"}
+    Dedup:
+      type: object
+      description: >-
+        What the repeats of an idempotent message share with it, apart from its key. An admin's complete
+        list has it. Restored with it, a message is its producer's again, and unless it also has a
+        `token`, that producer's repeats are dropped.
+      required: [hash, partition]
+      properties:
+        hash: {type: string, description: "16 bytes in base64, of its producer and its ID."}
+        partition: {type: integer, format: int64, description: "The partition that its producer asked for, or negative."}
+    CopyOf:
+      type: object
+      description: The parent's message of which it is a copy. Only a complete list has it.
+      required: [partition, offset]
+      properties:
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
     MixedBatch:
       type: object
       required: [messages]
@@ -1466,6 +1487,7 @@ components:
             fanout_delay_ms: {type: integer, format: int64, description: "With `parent`, the delay before each message is copied."}
             owner: {nullable: true, description: "Ignored: the owner is the user who creates the topic."}
             on_behalf_of: {type: string, description: "Makes this user the owner instead, as a restore does. It needs an admin."}
+            backup_ms: {type: integer, format: int64, description: "When the backup began from which the topic is restored, in Unix milliseconds. It needs an admin."}
             replicas: {type: integer, description: "The copies of each message: 1, the default, or 3. It cannot be changed. 3 gets 409 with fewer than three nodes, or with a dead-letter topic that has one copy."}
     TopicChange:
       allOf:

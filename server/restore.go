@@ -4,6 +4,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/internal/frames"
+	"narad/internal/record"
 )
 
 // restoreMessages is produceBatch for messages that return from a backup.
@@ -46,6 +47,13 @@ type restoredBody struct {
 	DeadLetter *deadLetterBody `json:"dead_letter"`
 	NoCopies   bool            `json:"no_copies"`
 	Token      string          `json:"token"`
+	SentMs     int64           `json:"sent_at_ms"`
+	Dedup      *dedupBody      `json:"dedup"`
+}
+
+type dedupBody struct {
+	Hash      []byte `json:"hash"`
+	Partition int64  `json:"partition"`
 }
 
 type deadLetterBody struct {
@@ -70,7 +78,19 @@ func decodeRestored(raw []byte, m *engine.Message) error {
 	if len(b.Token) > engine.MaxID {
 		return badf("token must have at most %d bytes", engine.MaxID)
 	}
-	m.DedupID, m.Restored = b.Token, &private.Restored{NoCopies: b.NoCopies}
+	if b.SentMs < 0 {
+		return badf("sent_at_ms must not be negative")
+	}
+	m.DedupID, m.Restored = b.Token, &private.Restored{NoCopies: b.NoCopies, SentMs: b.SentMs}
+	if d := b.Dedup; d != nil {
+		if len(d.Hash) != len(record.Hash{}) {
+			return badf("the hash of dedup must have %d bytes", len(record.Hash{}))
+		}
+		m.Restored.Hash, m.Restored.Partition = record.Hash(d.Hash), d.Partition
+		if b.Token != "" {
+			m.Restored.Partition = record.OnlyWith(b.Token)
+		}
+	}
 	if d := b.DeadLetter; d != nil {
 		letter, err := private.ParseDeadLetter(d.Topic, d.Reason, d.Failures, d.Error)
 		if err != nil {

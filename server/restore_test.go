@@ -41,10 +41,12 @@ func TestOnlyAnAdminGivesADeadLetterItsOrigin(t *testing.T) {
 	do("ann", 400, "POST /topics/dead/produce/batch", batch)
 	do("ann", 400, "POST /produce", batch)
 	do("ann", 403, "POST /topics", `{"name":"gift","on_behalf_of":"boss"}`)
+	do("ann", 403, "POST /topics", `{"name":"old","backup_ms":1}`)
 	do("boss", 404, "POST /topics", `{"name":"gift","on_behalf_of":"nobody"}`)
 	for _, bad := range [][2]string{{"billing", "a/b"}, {"rejected", "bored"}, {"2", "-2"}, {"error", "why"}} {
 		do("boss", 400, restore, strings.Replace(batch, bad[0], bad[1], 1))
 	}
+	do("boss", 400, restore, `{"messages":[{"payload":1,"restored":{"dedup":{"hash":"AAAA"}}}]}`)
 	do("boss", 202, restore, batch)
 	require.Contains(t, do("boss", 200, "GET /topics/dead/consume?wait=10s", ""), origin)
 }

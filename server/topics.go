@@ -29,6 +29,7 @@ type createRequest struct {
 	Replicas      *int64          `json:"replicas"`
 	Owner         json.RawMessage `json:"owner"` // ignored
 	OnBehalfOf    string          `json:"on_behalf_of"`
+	BackupMs      int64           `json:"backup_ms"`
 	Schema        json.RawMessage `json:"schema"`
 	Parent        *string         `json:"parent"`
 	FanoutDelayMs int64           `json:"fanout_delay_ms"`
@@ -68,6 +69,7 @@ func (s *Server) createTopic(x *exchange) error {
 		DelayMs:           req.FanoutDelayMs,
 		InheritPartitions: settings["partitions"] == nil,
 		Owner:             req.OnBehalfOf,
+		BackupMs:          req.BackupMs,
 	})
 	if err != nil {
 		return err

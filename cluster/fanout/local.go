@@ -3,7 +3,6 @@ package fanout
 import (
 	"cmp"
 	"fmt"
-	"hash/fnv"
 	"slices"
 	"sync"
 	"time"
@@ -37,14 +36,6 @@ type localSink struct {
 	mu     sync.Mutex // guards the fields below
 	calls  []*rpc.Pending
 	closed bool
-}
-
-func newLocalSink(f *Fanout, name Cursor, lineage uint64) *localSink {
-	h := fnv.New32a()
-	fmt.Fprint(h, name.Epoch, name.Parent.Incarnation, lineage)
-	// Adding the partition guarantees distinct sources within a parent. The high bit avoids 0.
-	source := (h.Sum32() + uint32(name.Parent.Partition)) | 1<<31
-	return &localSink{fanout: f, name: name, source: source}
 }
 
 // origin identifies a record's copy. It includes the commit time in seconds, because a parent
@@ -126,8 +117,11 @@ func (s *localSink) split(b Batch) []*bucket {
 		if offset < s.storedBelow[p] || r.Fields.Redriven() {
 			continue
 		}
-		if r.Fields.IsHashOnly() && b.RepeatsSent(s.name.Parent.Partition, offset) {
-			continue // its key may differ from its original's, so the two might never meet
+		// The child cannot recognize a duplicate whose key may differ from its original's, nor one
+		// whose original it has from a backup.
+		mayNotMeet := r.Fields.IsHashOnly() || b.Duplicates[offset].NoCopies
+		if mayNotMeet && b.RepeatsSent(s.name.Parent.Partition, offset) {
+			continue
 		}
 		if buckets[p] == nil {
 			buckets[p] = &bucket{partition: p, records: make([]segment.Record, 0, sizes[p])}

@@ -31,7 +31,7 @@ directory. See docs/operations/backup.md.`
 
 // alwaysLacking is what no backup has.
 var alwaysLacking = []string{
-	"finished messages, the failure counts of open ones, and the memory of IDs that drops duplicates",
+	"finished messages, whose IDs thus drop no duplicates, and the failure counts of open ones",
 	"the password of the root user, remotes, and the configuration of the nodes",
 	"SQS access keys, tags, and queue attributes that are no topic settings, such as DelaySeconds",
 }
@@ -44,7 +44,7 @@ type backup struct {
 }
 
 func (a *app) backupCommand() *cobra.Command {
-	b := &backup{exporter: &exporter{app: a}}
+	b := &backup{exporter: &exporter{app: a, isBackup: true}}
 	cmd := &cobra.Command{
 		Use:   "backup DIR",
 		Short: "Save the topics, users and open messages of a running cluster",

@@ -55,9 +55,13 @@ type exporter struct {
 	client     *client.Client
 	names      []string // of the topics
 	isFiltered bool
+	isBackup   bool
 	// readsParent has the children whose pending copies the export takes from their parents.
 	readsParent map[string]bool
-	omissions   []string // why the export may lack messages; they apply to all of its topics
+	// keepsLate is set if a parent's late messages may be jobs that were redriven to it, and are in
+	// no other file; see writeTopics.
+	keepsLate bool
+	omissions []string // why the export may lack messages; they apply to all of its topics
 }
 
 // topicExport is the part of an export that writes one topic.
@@ -69,6 +73,9 @@ type topicExport struct {
 	// marks is nil unless this is the dead-letter topic of another topic of the export. The list of
 	// its open messages then ends at the marks.
 	marks *logMarks
+	// cut and parentCut are where the file ends in the topic's own log, and in that of its parent.
+	// Each is nil until markCuts has set it, and unless the export has both parent and child.
+	cut, parentCut *logMarks
 	// pending has the jobs that were taken from the parent. The topic may have copied them since.
 	pending jobSet
 }
@@ -315,7 +322,7 @@ type visitor func(m *client.OpenMessage, listedAt time.Time) error
 
 // add writes one of the topic's own messages, unless the file has it as a pending copy.
 func (t *topicExport) add(m *client.OpenMessage, listedAt time.Time) error {
-	if t.pending.has(&m.Message) {
+	if t.pending.has(&m.Message) || t.isCutOff(m) {
 		return nil
 	}
 	return t.write(m, listedAt)
@@ -323,12 +330,19 @@ func (t *topicExport) add(m *client.OpenMessage, listedAt time.Time) error {
 
 // write writes a message that was listed with its whole payload.
 func (t *topicExport) write(m *client.OpenMessage, listedAt time.Time) error {
-	line := messagefile.OpenLine(m, listedAt)
-	encoded, err := line.Encode()
+	encoded, err := t.encode(m, listedAt)
 	if err != nil {
 		return err
 	}
 	return t.w.Add(encoded)
+}
+
+func (e *exporter) encode(m *client.OpenMessage, listedAt time.Time) ([]byte, error) {
+	line := messagefile.OpenLine(m, listedAt)
+	if e.isBackup { // an import has no use for it, and that of an earlier release would refuse it
+		line.Dedup = m.Dedup
+	}
+	return line.Encode()
 }
 
 // listOpen makes one pass over the topic's open messages.
@@ -336,7 +350,7 @@ func (t *topicExport) listOpen(ctx context.Context, whole bool, visit visitor) e
 	l := listing{topic: t.topic.Name, filter: t.filter.MessageFilter}
 	l.Whole = whole
 	return t.list(ctx, l, func(m *client.OpenMessage, listedAt time.Time) error {
-		if t.marks != nil && m.Message.Offset >= t.marks.offsets[m.Message.Partition] {
+		if t.marks.isReachedBy(m.Message.Partition, m.Message.Offset) || t.isCutOff(m) {
 			return nil
 		}
 		return visit(m, listedAt)
@@ -462,8 +476,7 @@ func (t *topicExport) writeInOrder(ctx context.Context) error {
 	seed := maphash.MakeSeed()
 	buffered := bufio.NewWriter(spool)
 	err = t.listOpen(ctx, true, func(m *client.OpenMessage, listedAt time.Time) error {
-		line := messagefile.OpenLine(m, listedAt)
-		encoded, err := line.Encode()
+		encoded, err := t.encode(m, listedAt)
 		if err != nil {
 			return err
 		}

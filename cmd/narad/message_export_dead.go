@@ -20,22 +20,29 @@ import (
 // dead-letter topic after step 1, step 4 has it, however often it has moved since. Otherwise it
 // stays in a dead-letter topic throughout step 2, or it is in its source before step 3 begins, and
 // stays there. This also holds for a dead-letter topic that has several sources, or is itself one.
+//
+// The parents are cut between steps 2 and 3, so a job that is redriven to one before step 2 has
+// listed it lies before the cut. But the list of a child's pending copies needs the cut. If such a
+// child is a dead-letter topic, it is listed afterwards, and the parents keep their late messages.
 
 // writeTopics writes the messages and the trailer of each topic. After an error, a topic may have
 // no trailer.
 func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err error) {
 	e.readsParent = map[string]bool{}
-	var dead, others []*topicExport
-	for _, t := range parentsFirst(topics) {
+	var dead, beforeCut, others []*topicExport
+	for _, t := range topics {
 		e.readsParent[t.topic.Name] = t.topic.FanoutDelayMs > 0 || t.topic.LinkPaused
 		isDead, err := t.isDeadLetterTopic(ctx, topics)
 		if err != nil {
 			return err
 		}
-		if isDead {
-			dead = append(dead, t)
-		} else {
+		switch {
+		case !isDead:
 			others = append(others, t)
+		case e.readsParent[t.topic.Name]:
+			dead, others, e.keepsLate = append(dead, t), slices.Insert(others, 0, t), true
+		default:
+			dead, beforeCut = append(dead, t), append(beforeCut, t)
 		}
 	}
 
@@ -44,7 +51,15 @@ func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err 
 			return err
 		}
 	}
-	for _, t := range slices.Concat(dead, others) {
+	for _, t := range beforeCut {
+		if err := t.writeMessages(ctx); err != nil {
+			return err
+		}
+	}
+	if err := e.markCuts(ctx, topics); err != nil {
+		return err
+	}
+	for _, t := range others {
 		if err := t.writeMessages(ctx); err != nil {
 			return err
 		}
@@ -58,6 +73,11 @@ func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err 
 			e.omitRemoved(t.topic)
 		}
 	}
+	for _, t := range topics {
+		if err := t.checkCut(ctx); err != nil {
+			return err
+		}
+	}
 
 	// A job that one file lacks may belong to any of the topics, so all get the same omissions.
 	for _, t := range topics {
@@ -66,15 +86,6 @@ func (e *exporter) writeTopics(ctx context.Context, topics []*topicExport) (err 
 		}
 	}
 	return nil
-}
-
-// parentsFirst puts the children last. An import gives them no copies, so a message that is in the
-// file of their parent must be in theirs too, unless they have finished it.
-func parentsFirst(topics []*topicExport) []*topicExport {
-	isChild := func(t *topicExport) bool { return t.topic.Parent != "" }
-	isNoChild := func(t *topicExport) bool { return !isChild(t) }
-	return slices.Concat(slices.DeleteFunc(slices.Clone(topics), isChild),
-		slices.DeleteFunc(slices.Clone(topics), isNoChild))
 }
 
 // isDeadLetterTopic reports whether jobs may be redriven from t to another of the topics. Its

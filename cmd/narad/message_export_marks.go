@@ -17,6 +17,11 @@ type logMarks struct {
 	offsets map[int]int64
 }
 
+// isReachedBy reports whether an offset is at or beyond the marks, which may be nil.
+func (m *logMarks) isReachedBy(partition int, offset int64) bool {
+	return m != nil && offset >= m.offsets[partition]
+}
+
 // logGap is the first offset of a partition at which a list of stored messages has found none.
 type logGap struct {
 	partition int

@@ -131,12 +131,14 @@ func (t *topicExport) addPending(m *client.OpenMessage, listedAt time.Time) erro
 	}
 	// The message's own delay begins when that of the link ends.
 	m.State, m.DueIn = client.StateDelayed, millis(t.topic.FanoutDelayMs)+m.Delay-m.Age
+	m.Dedup = nil // a copy is not its producer's
 	return t.write(m, listedAt)
 }
 
 // isPending reports whether a message of the parent belongs into the child's file.
 func (t *topicExport) isPending(m *client.OpenMessage) bool {
-	return !m.NoCopies && selectsPending(t.filter.MessageFilter, &m.Message)
+	isCutOff := t.parentCut.isReachedBy(m.Message.Partition, m.Message.Offset)
+	return !m.NoCopies && !isCutOff && selectsPending(t.filter.MessageFilter, &m.Message)
 }
 
 // selectsPending applies a filter to a job that is still in the parent. The server could do that,

@@ -261,7 +261,7 @@ func (m *importer) produce(ctx context.Context, input io.Reader, checked checked
 		if checked.rejected > 0 {
 			accepted, rejected = screen.split(ctx, lines)
 		}
-		if err := m.storeBatch(ctx, m.target, m.wait, "", accepted); err != nil {
+		if err := m.storeBatch(ctx, m.target, m.wait, accepted, nil); err != nil {
 			return err
 		}
 		if err := m.setAside(rejected); err != nil {

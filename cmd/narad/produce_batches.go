@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"narad/client"
@@ -47,11 +46,10 @@ func inBatches(source lineSource, store func([]*messagefile.Line) error) error {
 // The partitions of a replicated or ordered topic succeed or fail separately. While one is
 // unavailable, each attempt would store another copy of the others' messages. So t's client must
 // make no retries of its own, and a batch that may be stored is sent again only once all have
-// recovered. A name that is not empty must be the same in each run that sends these lines, and lets
-// a tracked topic drop the repeats.
+// recovered. amend, unless it is nil, adds to the messages of each attempt.
 func (a *app) storeBatch(
-	ctx context.Context, t *produceTarget, wait time.Duration, name string,
-	lines []*messagefile.Line,
+	ctx context.Context, t *produceTarget, wait time.Duration, lines []*messagefile.Line,
+	amend func([]client.Restored),
 ) error {
 	if len(lines) == 0 {
 		return nil
@@ -67,9 +65,9 @@ func (a *app) storeBatch(
 		batch := make([]client.Restored, len(lines))
 		for i, line := range lines {
 			batch[i] = t.outgoing(line) // with what is left of its delay
-			if name != "" {
-				batch[i].Token = name + "." + strconv.Itoa(i)
-			}
+		}
+		if amend != nil {
+			amend(batch)
 		}
 		err := t.send(ctx, batch)
 		e, ok := errors.AsType[*client.Error](err)

@@ -102,8 +102,8 @@ func (t *produceTarget) staysDead(line *messagefile.Line) bool {
 
 // needsAdmin reports whether a produce would refuse m, or lose a part of it.
 func (t *produceTarget) needsAdmin(m client.Restored) bool {
-	return m.DeadLetter != nil || m.NoCopies || m.Token != "" || t.FanoutDelayMs > 0 ||
-		t.Ordered && (m.Delay > 0 || len(m.Key) == 0)
+	return m.DeadLetter != nil || m.NoCopies || m.Token != "" || m.Dedup != nil ||
+		t.FanoutDelayMs > 0 || t.Ordered && (m.Delay > 0 || len(m.Key) == 0)
 }
 
 // send stores a batch, as a plain produce if that will do.

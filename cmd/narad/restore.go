@@ -34,6 +34,7 @@ type restore struct {
 	manifest *manifest
 	id       string // of the backup
 	log      restoreLog
+	shared   map[string]sharedIDs // by topic
 }
 
 func (a *app) restoreCommand() *cobra.Command {
@@ -83,6 +84,7 @@ func (r *restore) check(ctx context.Context) error {
 	if err := r.retry(ctx, func() error { return r.checkCluster(ctx) }); err != nil {
 		return err
 	}
+	r.shared = map[string]sharedIDs{}
 	for i := range m.Topics {
 		if err := r.checkMessages(ctx, &m.Topics[i]); err != nil {
 			return err
@@ -209,7 +211,9 @@ func (r *restore) create(ctx context.Context, name string, fields map[string]any
 
 // createTopic creates a topic with its link and its pauses, but without what closeGates adds.
 func (r *restore) createTopic(ctx context.Context, t *savedTopic) error {
-	fields := map[string]any{"replicas": max(t.Replicas, 1), "on_behalf_of": t.Owner}
+	fields := map[string]any{
+		"replicas": max(t.Replicas, 1), "on_behalf_of": t.Owner, "backup_ms": r.manifest.BeganMs,
+	}
 	for name, value := range t.Settings {
 		fields[name] = value
 	}

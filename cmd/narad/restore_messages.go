@@ -5,13 +5,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
 	"narad/client"
 	"narad/cmd/narad/messagefile"
+	"narad/internal/record"
 	"narad/server/broker"
 )
 
@@ -24,6 +27,7 @@ func (r *restore) checkMessages(ctx context.Context, t *savedTopic) error {
 	defer f.Close()
 
 	var count int64
+	var ids []uint64
 	var tracked bool
 	var longest time.Duration
 	target := &produceTarget{isAdmin: true}
@@ -41,6 +45,9 @@ func (r *restore) checkMessages(ctx context.Context, t *savedTopic) error {
 			return fmt.Errorf("%s: line %d: %w", f.Name(), in.Number(), err)
 		}
 		tracked, longest = tracked || needsTracked(m.Outgoing), max(longest, m.Delay)
+		if line.Dedup != nil {
+			ids = append(ids, dedupHash(line))
+		}
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -48,6 +55,7 @@ func (r *restore) checkMessages(ctx context.Context, t *savedTopic) error {
 	case count != t.Messages || in.Checksum() != t.SHA256:
 		return fmt.Errorf("%s is not the file that this backup has written", f.Name())
 	}
+	r.shared[t.Name] = sharedAmong(ids)
 	return r.fitSettings(t, tracked, longest)
 }
 
@@ -95,21 +103,82 @@ func (r *restore) storeMessages(ctx context.Context, t *savedTopic) error {
 	progress := newProgress(r.stderr)
 	defer progress.clear()
 
-	in := messagefile.NewReader(f)
-	skip := func(*messagefile.Line, int64) error { return nil }
+	in, shared := messagefile.NewReader(f), r.shared[t.Name]
+	skip := func(line *messagefile.Line, _ int64) error {
+		shared.isLast(line)
+		return nil
+	}
 	if err := readLines(in, stored)(skip); err != nil {
 		return err
 	}
-	// A batch ends at the same line in each run, so its first line can name it.
 	return inBatches(readLines(in, t.Messages-stored), func(lines []*messagefile.Line) error {
-		name := r.id + "." + strconv.FormatInt(stored, 10)
-		if err := r.storeBatch(ctx, target, r.wait, name, lines); err != nil {
+		// A tracked topic drops a line that is sent again, by its producer's ID or else by a token.
+		tokens := make([]string, len(lines))
+		for i, line := range lines {
+			if !shared.isLast(line) {
+				tokens[i] = r.id + "." + strconv.FormatInt(stored+int64(i), 10)
+			}
+		}
+		err := r.storeBatch(ctx, target, r.wait, lines, func(batch []client.Restored) {
+			for i, line := range lines {
+				m := &batch[i]
+				m.Token, m.SentMs, m.Dedup = tokens[i], line.SentMs, line.Dedup
+				// A repeat meets it only in the partition that their producer asks for.
+				if m.Dedup != nil && m.Dedup.Partition == int64(line.Partition) && !target.Ordered {
+					m.Partition = &line.Partition
+				}
+			}
+		})
+		if err != nil {
 			return err
 		}
 		stored += int64(len(lines))
 		progress.set(stored, t.Messages)
 		return r.log.record(ctx, target.ID, stored)
 	})
+}
+
+// sharedIDs finds the lines of a file that deduplication could take for repeats of each other. They
+// are different jobs, perhaps because it did not reach back far enough when they were produced. It
+// counts the lines that are still to come for each dedupHash that has several.
+type sharedIDs map[uint64]int
+
+func sharedAmong(hashes []uint64) sharedIDs {
+	slices.Sort(hashes)
+	shared := sharedIDs{}
+	for i := 1; i < len(hashes); i++ {
+		if h := hashes[i]; h == hashes[i-1] {
+			shared[h] = max(shared[h], 1) + 1
+		}
+	}
+	return shared
+}
+
+// isLast reports whether a line is idempotent, and no later one is like it. It must be called once
+// for each line, in order.
+func (s sharedIDs) isLast(line *messagefile.Line) bool {
+	if line.Dedup == nil {
+		return false
+	}
+	h := dedupHash(line)
+	if s[h] > 1 {
+		s[h]--
+		return false
+	}
+	return true
+}
+
+// dedupHash covers all that a repeat shares with the message of an idempotent line.
+func dedupHash(line *messagefile.Line) uint64 {
+	type identity struct {
+		hash, key string
+		partition int64
+	}
+	id := identity{hash: string(line.Dedup.Hash), partition: line.Dedup.Partition}
+	if id.partition != record.HashOnly {
+		id.key = line.Key + string(line.KeyBase64)
+	}
+	return maphash.Comparable(jobSeed, id)
 }
 
 // restoreLog is the topic [broker.RestoreLog], which says how far a restore has got. It is in the

@@ -92,7 +92,7 @@ func (s *salvager) produce(ctx context.Context) error {
 	}
 	produced := 0
 	err = inBatches(missing, func(lines []*messagefile.Line) error {
-		if err := s.storeBatch(ctx, t, defaultOutageWait, "", lines); err != nil {
+		if err := s.storeBatch(ctx, t, defaultOutageWait, lines, nil); err != nil {
 			return fmt.Errorf("stopped after %d messages; %s: %w",
 				produced, nextRunText(history.err, len(lines)), err)
 		}

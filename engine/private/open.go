@@ -85,6 +85,7 @@ type OpenMessage struct {
 	Size         int // of the whole payload
 	Key, Payload []byte
 	Fields       record.Fields
+	Origin       record.Origin // zero without [ListQuery.Origins]
 }
 
 // Bytes returns about how much memory m takes.
@@ -163,6 +164,8 @@ type ListQuery struct {
 	Settled bool
 	// Deletions, together with Settled, asks for [ListResult.Deleted].
 	Deletions bool
+	// Origins asks for [OpenMessage.Origin].
+	Origins bool
 }
 
 // ListResult answers a [ListQuery] for the offsets [From, Next). It may have no message although

@@ -12,6 +12,12 @@ import (
 type Restored struct {
 	DeadLetter *record.DeadLetter // nil unless it is a dead letter; a plain topic ignores it
 	NoCopies   bool               // the topic's children have had it already, and must skip it
+	SentMs     int64              // when it was first produced, or 0 for now
+
+	// Hash and Partition are the [record.Attributes.Hash] and [record.Dedup.Partition] that it had,
+	// if it was idempotent.
+	Hash      record.Hash
+	Partition int64
 }
 
 // ParseDeadLetter checks the origin of a dead letter as the API shows it, and returns it as it is

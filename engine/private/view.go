@@ -151,6 +151,7 @@ type Original struct {
 	Offset    int64
 	SentMs    int64 // tells it from an earlier record at that offset, if the log has lost its tail
 	Tombstone bool  // it has been compacted
+	NoCopies  bool  // it was restored, and the topic's children have had it before that
 }
 
 // Blocker is a key of an ordered topic whose first message has others waiting behind it.

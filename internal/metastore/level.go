@@ -21,6 +21,8 @@ const (
 	LevelPatience = 24
 	// LevelSchedules has [Scheduling] and [Runs].
 	LevelSchedules = 25
+	// LevelBackup has [Marks.BackupMs]. Its nodes also list the origins of a child's copies.
+	LevelBackup = LevelSchedules
 
 	// Level is this binary's feature level.
 	Level = LevelSchedules

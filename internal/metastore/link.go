@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"slices"
 
 	"narad/internal/base"
@@ -156,4 +157,17 @@ func (s *State) checkLinks() error {
 		}
 	}
 	return nil
+}
+
+// Source returns the source in the origins of the child's copies from a partition of its parent,
+// which has the assignment a.
+func (l Link) Source(parent base.Incarnation, partition int32, a Assignment) uint32 {
+	lineage := a.TruncatedIn
+	if a.Replicated() {
+		lineage = 0 // a recovery keeps its records, so the child must still recognize them
+	}
+	h := fnv.New32a()
+	fmt.Fprint(h, l.Epoch, parent, lineage)
+	// Adding the partition guarantees distinct sources within a parent. The high bit avoids 0.
+	return (h.Sum32() + uint32(partition)) | 1<<31
 }

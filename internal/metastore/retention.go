@@ -67,6 +67,8 @@ type Marks struct {
 	Unconsumed bool `json:"unconsumed,omitempty"`
 	// Spare means that the topic was set up as a second copy, and has had no job of its own.
 	Spare bool `json:"spare,omitempty"`
+	// BackupMs is when the backup began from which the topic was restored, or 0.
+	BackupMs int64 `json:"backup_ms,omitempty"`
 }
 
 // Marks returns a topic's marks, or none if it does not exist.

@@ -138,8 +138,8 @@ func (s *State) propagateRetry(name string, before *entry) error {
 	}
 	s.trackDownstream(name, before)
 	// Dead letters are jobs of their topic's own, also once the link has gone.
-	if s.Marks(e.DeadLetterTopic) != (Marks{}) && s.Knows(LevelExpire) == nil {
-		s.editEntry(e.DeadLetterTopic).Marks = Marks{}
+	if m := s.Marks(e.DeadLetterTopic); (m.Unconsumed || m.Spare) && s.Knows(LevelExpire) == nil {
+		s.editEntry(e.DeadLetterTopic).Marks = Marks{BackupMs: m.BackupMs}
 	}
 	// The rest of the state was valid, so a fault must be in a link to or from this topic.
 	if err := s.checkRetry(e); err != nil || !s.TakesDeadLetters(name) {

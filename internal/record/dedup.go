@@ -43,12 +43,19 @@ func (h Hash) Partition(n int32) int32 { return int32(binary.BigEndian.Uint64(h[
 type Dedup struct {
 	WindowMs  int64 // the topic's dedup_window_ms
 	Records   int64 // the topic's dedup_records
-	Partition int64 // the partition that the producer asked for, or -1, or HashOnly
+	Partition int64 // the partition that the producer asked for, or -1, HashOnly or OnlyWith
 }
 
 // HashOnly is the [Dedup.Partition] of a message whose hash is its whole identity, so that it can
 // repeat a message with another key. Its hash is of a deduplication ID, not of its message ID.
 const HashOnly = -2
+
+// OnlyWith returns a [Dedup.Partition] that no produce has. A restored message with it keeps its
+// producer's hash, and yet repeats only a message that has the same token.
+func OnlyWith(token string) int64 {
+	h := HashID("", token)
+	return HashOnly - 1 - int64(binary.BigEndian.Uint64(h[:])>>12) // exact as a number in JSON
+}
 
 // IsHashOnly reports whether f has a [Dedup] with [HashOnly].
 func (f Fields) IsHashOnly() bool {

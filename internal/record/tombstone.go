@@ -29,7 +29,7 @@ func (r Record) Tombstone(dst Fields, digest bool) Record {
 		return t
 	}
 	t.Key = r.Key
-	for _, kind := range [...]uint64{fieldSent, fieldHash, fieldDedup, fieldVerdict} {
+	for _, kind := range [...]uint64{fieldSent, fieldHash, fieldRedriven, fieldDedup, fieldVerdict} {
 		if value, ok := r.Fields.Get(kind); ok {
 			t.Fields = AppendField(t.Fields, kind, value)
 		}

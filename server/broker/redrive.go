@@ -85,10 +85,11 @@ func (c *Call) mayRedrive(to *metastore.Topic, d *engine.Delivery) (bool, error)
 }
 
 // wasAcceptedBy reports whether t is the source of a dead letter, and so has accepted it before. A
-// later topic of the same name has not.
+// later topic of the same name has not. A restored topic stands for the one that was saved, and is
+// the first of its name in its cluster.
 func wasAcceptedBy(t *metastore.Topic, d *engine.Delivery) bool {
 	if d.DeadLetter == nil || d.DeadLetter.Topic != t.Name {
 		return false
 	}
-	return private.UnixMilli(d.SentAt)/1000 >= t.CreatedAt
+	return t.BackupMs != 0 || private.UnixMilli(d.SentAt)/1000 >= t.CreatedAt
 }

@@ -30,6 +30,8 @@ type NewTopic struct {
 	InheritPartitions bool
 	// Owner, if not empty, owns the topic in place of the call's user, who must be an admin.
 	Owner string
+	// BackupMs, if not 0, becomes [metastore.Marks.BackupMs]. It needs an admin too.
+	BackupMs int64
 }
 
 // CreateTopic creates a topic, which by default the call's user owns.
@@ -60,7 +62,7 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 	if err := c.checkNewSchedule(spec.Name, scheduling, spec.Schema); err != nil {
 		return t, err
 	}
-	if n.Owner != "" || spec.Name == RestoreLog {
+	if n.Owner != "" || n.BackupMs != 0 || spec.Name == RestoreLog {
 		if err := c.RequireAdmin(); err != nil {
 			return t, err
 		}

@@ -47,6 +47,9 @@ func (b *Broker) marksFor(n NewTopic, parent *metastore.Topic) (m metastore.Mark
 	if m.Unconsumed && parent != nil && len(s.Members()) > 1 {
 		m.Spare = !parent.Replicated() && n.DelayMs == 0
 	}
+	if s.Knows(metastore.LevelBackup) == nil {
+		m.BackupMs = n.BackupMs
+	}
 	return m
 }
 

@@ -40,6 +40,7 @@ type Line struct {
 	Failures   int                `json:"failures,omitzero"`
 	LastError  string             `json:"last_error,omitzero"`
 	DeadLetter *client.DeadLetter `json:"dead_letter,omitzero"`
+	Dedup      *client.Dedup      `json:"dedup,omitzero"` // only in a backup
 
 	// These fields are the message, which an import stores.
 

@@ -445,5 +445,6 @@ func OriginalOf(
 	}
 	return private.Original{
 		Offset: offset - distance, SentMs: original.Fields.SentMs(), Tombstone: original.IsTombstone(),
+		NoCopies: original.Fields.Redriven(),
 	}, "", nil
 }

@@ -324,6 +324,9 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 		return m, false, nil
 	}
 	m.Name = private.MessageName{Partition: s.p.index, Offset: c.offset, Sum: s.p.sumOf(c.offset, &rec)}
+	if s.q.Origins {
+		m.Origin = rec.Origin
+	}
 	if !s.q.Whole {
 		m.Payload = m.Payload[:min(len(m.Payload), private.PreviewBytes)]
 	}
