@@ -206,8 +206,15 @@ func (f *finder) describeSearch(cut time.Duration, jobs []Job) string {
 	case retention > 0 && retention < created:
 		text += fmt.Sprintf(" for open jobs, and for others back to %s, as far as the retention keeps them.",
 			since(retention))
+	case source.BackupMs != 0:
+		text += fmt.Sprintf(" back to the topic's restore at %s, or its last purge.", since(created))
 	default:
 		text += fmt.Sprintf(" back to the topic's creation at %s, or its last purge.", since(created))
+	}
+	if source.BackupMs != 0 {
+		began := time.UnixMilli(source.BackupMs).UTC().Format(time.RFC3339)
+		text += " The topic was restored from a backup of " + began +
+			", which lacks the jobs that had finished by then, and those that came later."
 	}
 	if source.DeleteAcked {
 		text += " The topic deletes acked messages, so a finished job soon leaves no trace."

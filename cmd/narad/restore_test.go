@@ -165,3 +165,19 @@ func TestProducesAreRefusedUntilTheRestoreEnds(t *testing.T) { // MSG-09
 	require.NoError(t, c.ProduceBatch(t.Context(), "jobs", late))
 	require.Equal(t, []int{0, 1, 2}, numbersOf(t, exportedLines(t, server, "jobs")))
 }
+
+func TestFindSaysThatATopicWasRestored(t *testing.T) { // MSG-09
+	old := newExportRig(t, "topic add mail --max-deliveries=1 --dead-letter=dead",
+		"topic add retry", "topic add plain --plain")
+	dir := t.TempDir()
+	old.run("backup " + dir)
+	m, _, err := readManifest(dir)
+	require.NoError(t, err)
+	fresh := newExportRig(t, "restore "+dir, "topic edit mail --dead-letter=retry")
+
+	began := time.UnixMilli(m.BeganMs).UTC().Format(time.RFC3339)
+	for _, topic := range []string{"mail", "retry", "plain"} {
+		r := narad("", "message", "find", topic, "--key=k", fresh.server())
+		require.Contains(t, r.stdout, "restored from a backup of "+began, topic)
+	}
+}
