@@ -35,6 +35,7 @@ const everyKindOfTopic = `topics:
   dead: {replicas: 3}
   billing: {ordered: true, replicas: 3, backoff: [1h]}
   partner: {rate: 10/s, burst: 2s, concurrency: 4, key-rate: 1/s, weights: {gold: 5}}
+  report: {schedule: "0 0 29 2 *", time-zone: Pacific/Chatham, schedule-payload: {for: sales}}
   busy: {}
   busy-child: {parent: busy, delay: 1s}
   busy-replicated: {replicas: 3}

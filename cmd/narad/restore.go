@@ -217,6 +217,7 @@ func (r *restore) createTopic(ctx context.Context, t *savedTopic) error {
 	for name, value := range t.Settings {
 		fields[name] = value
 	}
+	delete(fields, "schedule")
 	if t.Link != nil {
 		fields["parent"], fields["fanout_delay_ms"] = t.Link.Parent, t.Link.DelayMs
 	}
@@ -234,11 +235,11 @@ func (r *restore) createTopic(ctx context.Context, t *savedTopic) error {
 	})
 }
 
-// closeGates gives a topic its schemas and its size limit. They follow its messages, which may be
-// older than they are.
+// closeGates gives a topic its schemas, its size limit and its schedule. They follow the messages,
+// which may be older than the first two, and which no new run may overtake.
 func (r *restore) closeGates(ctx context.Context, t *savedTopic) error {
 	want, err := t.described()
-	if err != nil || len(t.Schemas) == 0 && want.MaxSizeBytes == 0 {
+	if err != nil || len(t.Schemas) == 0 && want.MaxSizeBytes == 0 && want.Schedule == "" {
 		return err
 	}
 	return r.retry(ctx, func() error {
@@ -247,9 +248,9 @@ func (r *restore) closeGates(ctx context.Context, t *savedTopic) error {
 			next := client.TopicPatch{Schema: t.Schemas[v], SchemaBaseVersion: &v}
 			_, err = r.client.PatchTopic(ctx, t.Name, next)
 		}
-		if err == nil && now.MaxSizeBytes != want.MaxSizeBytes {
-			limit := client.TopicPatch{MaxSizeBytes: &want.MaxSizeBytes}
-			_, err = r.client.PatchTopic(ctx, t.Name, limit)
+		if err == nil && (now.MaxSizeBytes != want.MaxSizeBytes || now.Schedule != want.Schedule) {
+			rest := client.TopicPatch{MaxSizeBytes: &want.MaxSizeBytes, Schedule: &want.Schedule}
+			_, err = r.client.PatchTopic(ctx, t.Name, rest)
 		}
 		return err
 	})

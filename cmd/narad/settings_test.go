@@ -66,6 +66,7 @@ var otherFields = map[string]string{
 	"created_at":      "is set by the server",
 	"modified_at":     "is set by the server",
 	"scheduled_at":    "is set by the server",
+	"backup_ms":       "is set by a restore",
 	"owner":           "is set by the server",
 	"unconsumed":      "is set by the server",
 	"spare":           "is set by the server",
