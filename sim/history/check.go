@@ -96,6 +96,7 @@ type checker struct {
 	batched  map[*Call]int // see indexOf
 	severe   []*Fault      // see faultsBesideStalls
 	latest   time.Duration // the Start of the last call or fault
+	clocks   []era         // nil without a schedule
 	verdict  Verdict
 }
 
@@ -119,6 +120,7 @@ func Check(h *History) *Verdict {
 	c.checkLimits()
 	c.checkSizeLimits()
 	c.checkProgress()
+	c.checkSchedules()
 
 	slices.SortStableFunc(c.verdict.Violations, func(a, b *Violation) int { return cmp.Compare(a.At, b.At) })
 	c.verdict.Tally = c.tally
@@ -149,6 +151,9 @@ func newChecker(h *History) *checker {
 	c.judge = newJudge(waiversOf(h, c.inOrder), h.Faults)
 	for i := range h.Faults {
 		c.latest = max(c.latest, h.Faults[i].Start)
+	}
+	if slices.ContainsFunc(c.inOrder, func(t *topic) bool { return len(t.schedules) > 0 }) {
+		c.clocks = c.eras()
 	}
 
 	byName := make(map[string]*message, len(h.Calls)/3)
@@ -195,7 +200,9 @@ func newChecker(h *History) *checker {
 	leases := make(map[handle]*lease, len(deliveries))
 	slices.SortStableFunc(deliveries, byEnd)
 	for _, d := range deliveries {
-		l := c.addLease(messageOf(d), d)
+		m := messageOf(d)
+		c.addScheduledProduce(m, d)
+		l := c.addLease(m, d)
 		if earlier := leases[handle{d.Topic, d.Handle}]; earlier != nil {
 			c.report(l.claim(LeaseHolds, d), "INV-05", d.End, "was delivered with the handle %s, which %s has had",
 				d.Handle, earlier.delivery.Message)

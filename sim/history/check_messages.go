@@ -181,6 +181,7 @@ func (c *checker) checkLoss(lost func(*claim, *Call)) {
 		}
 	}
 
+	c.checkAcceptedRuns(lost)
 	skew := c.stampSkew()
 	for _, m := range c.messages {
 		for i, p := range m.produces {

@@ -36,7 +36,7 @@ func (c *checker) checkProgress() {
 	if !c.Complete {
 		return
 	}
-	shared := c.troubles()
+	shared := troublesOf(c.Faults)
 	purges, produces := map[*topic][]*Call{}, map[*topic][]sizedProduce{}
 	for i := range c.Calls {
 		if call := &c.Calls[i]; call.Op == Purge && call.Outcome != Refused {

@@ -480,6 +480,7 @@ func TestWaiversQuoteTheGuarantees(t *testing.T) {
 	require.Greater(t, len(causes), 20)
 	require.Contains(t, text, rowCursor.Quote)
 	require.Contains(t, text, rowTrouble.Quote)
+	require.Contains(t, text, rowOutage.Quote)
 }
 
 func TestLateExpiryIsBounded(t *testing.T) {

@@ -39,6 +39,9 @@ type Header struct {
 	// [Consume], and each delay or outage that exceeds Slack is a [Fault]. Only then is [Progress]
 	// judged. A recorder of real processes cannot know that much.
 	Complete bool `json:"complete,omitempty"`
+	// Epoch is what the nodes' wall clocks showed at time 0, but for the steps of each [Clock]. Only
+	// a history with a schedule needs it.
+	Epoch time.Time `json:"epoch,omitzero"`
 }
 
 // Kind is the kind of a topic. Each kind keeps the promises of those before it.
@@ -147,6 +150,8 @@ const (
 	Redrive Op = "redrive"
 	// Purge is a purge or a deletion of Topic. Its End is when every node has learned of it.
 	Purge Op = "purge"
+	// SetSchedule is a creation or an edit that gives Topic a schedule, or removes it: Schedule.
+	SetSchedule Op = "set-schedule"
 
 	// Drained says that the clients have consumed and acked until Topic delivered nothing more,
 	// for longer than any lease or delay. Loss is judged only for the messages that were accepted
@@ -223,6 +228,8 @@ type Call struct {
 	// Incarnation had been confirmed by then. The message is provisional, and so is owed to that
 	// topic.
 	Successor string `json:"successor,omitempty"`
+
+	Schedule *Schedule `json:"schedule,omitempty"` // nil in a SetSchedule that removes it
 }
 
 // FaultKind is the kind of a [Fault].
@@ -285,6 +292,9 @@ type Fault struct {
 	Node  string        `json:"node,omitempty"` // "": any node, or several
 	// By is how far a Clock was set forward, or back if it is negative. 0: forward by any amount.
 	By time.Duration `json:"by,omitempty"`
+	// Down marks an Outage during all of which Node had no process. It is optional, and lets a
+	// schedule be judged for catching up on more than its latest occurrence.
+	Down bool `json:"down,omitempty"`
 
 	// A recorder that knows more than a client narrows a fault with these fields. A nil list stands
 	// for all, and an empty one for none.

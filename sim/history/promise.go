@@ -26,6 +26,7 @@ const (
 	InOrder                     // the messages of an ordered key take turns, in the order of acceptance
 	WithinLimits                // leases stay within the concurrencies and rates, and a topic within its size
 	Progress                    // absent faults, a waiting consumer gets a due message, and a topic with room accepts
+	OnSchedule                  // a schedule's occurrence runs, not early, and after an outage only if it is the latest
 	promiseCount
 )
 
@@ -41,6 +42,7 @@ var promises = [promiseCount]struct{ check, text string }{
 	InOrder:      {"order", "a key keeps its order"},
 	WithinLimits: {"limits", "a limit holds"},
 	Progress:     {"liveness", "work is not held up"},
+	OnSchedule:   {"schedules", "a schedule is kept"},
 }
 
 // String returns the promise in a user's words.

@@ -35,6 +35,9 @@ type topic struct {
 	asked    terms   // the lengths of the leases that calls have asked for, or 0
 	// stored has its copies. A place has several if a purge or a loss has let it be used again.
 	stored map[place][]*storedCopy
+	// schedules are the calls that may have set its schedule, by Start, and ran what came of them.
+	schedules []*Call
+	ran       []scheduledRun
 }
 
 // place is where in its topic a copy is stored.
@@ -165,14 +168,17 @@ func topicsOf(h *History) (byName map[string]*topic, all []*topic) {
 	}
 	for i := range h.Calls {
 		c := &h.Calls[i]
-		if c.Op != Drained && c.Op != Redrive {
+		if c.Op != Drained && c.Op != Redrive && c.Op != SetSchedule {
 			continue
 		}
 		switch t := byName[c.Topic]; {
 		case t == nil:
 		case c.Op == Drained:
 			t.drained = max(t.drained, c.Start)
-		case c.Outcome != Refused:
+		case c.Outcome == Refused:
+		case c.Op == SetSchedule:
+			t.schedules = append(t.schedules, c)
+		default:
 			t.redrives = append(t.redrives, c)
 		}
 	}
@@ -180,6 +186,7 @@ func topicsOf(h *History) (byName map[string]*topic, all []*topic) {
 	letters := map[*topic][]*topic{} // the topics to which each may pass a message as a dead letter
 	for _, t := range all {
 		slices.SortStableFunc(t.versions, func(a, b Topic) int { return cmp.Compare(a.Start, b.Start) })
+		slices.SortStableFunc(t.schedules, byStart)
 		for _, v := range t.versions {
 			if dead := byName[v.DeadLetterTopic]; dead != nil {
 				letters[t] = append(letters[t], dead)

@@ -8,7 +8,7 @@ import (
 )
 
 // This file finds the times at which no deadline holds: each fault, and the recovery from it. It is
-// the only waiver of [Progress].
+// the only waiver of [Progress], and lets a schedule miss an occurrence.
 
 const (
 	// briefFault is the length from which a stall or a cut may make a request time out.
@@ -70,10 +70,10 @@ type troubles struct {
 	clockSteps time.Duration
 }
 
-func (c *checker) troubles() (t troubles) {
+func troublesOf(faults []Fault) (t troubles) {
 	var brief spans
-	for i := range c.Faults {
-		f := &c.Faults[i]
+	for i := range faults {
+		f := &faults[i]
 		switch f.Kind {
 		case Stall, Pause, Cut:
 			brief = append(brief, span{f.Start, f.End})

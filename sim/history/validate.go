@@ -103,7 +103,7 @@ var (
 	// The operations that name a lease by its handle, and those that name a message.
 	opsWithHandle  = []Op{Ack, Nack, Release, Reject, Extend, Delete, ChangeVisibility}
 	opsWithMessage = []Op{Produce, Deliver, Run, Remove, DeadLetter}
-	allOps         = slices.Concat(opsWithMessage, opsWithHandle, []Op{Consume, Redrive, Purge, Drained})
+	allOps         = slices.Concat(opsWithMessage, opsWithHandle, []Op{Consume, Redrive, Purge, SetSchedule, Drained})
 )
 
 func (op Op) isKnown() bool { return slices.Contains(allOps, op) }
@@ -115,7 +115,7 @@ func (op Op) possibleOutcomes() []Outcome {
 		return []Outcome{OK}
 	case Consume:
 		return []Outcome{OK, Unknown}
-	case Produce, Purge:
+	case Produce, Purge, SetSchedule:
 		return []Outcome{OK, Refused, Unknown}
 	}
 	return []Outcome{OK, Gone, Refused, Unknown}
@@ -123,7 +123,8 @@ func (op Op) possibleOutcomes() []Outcome {
 
 // validator knows what the elements of a history may refer to.
 type validator struct {
-	nodes int
+	nodes    int
+	hasEpoch bool
 	// partitions has the most that any version of each topic has.
 	partitions map[string]int
 	handles    map[[2]string]bool // by topic and handle
@@ -131,6 +132,7 @@ type validator struct {
 
 func newValidator(h *History) *validator {
 	v := &validator{nodes: h.Nodes, partitions: map[string]int{}, handles: map[[2]string]bool{}}
+	v.hasEpoch = !h.Epoch.IsZero()
 	for _, t := range h.Topics {
 		v.partitions[t.Name] = max(v.partitions[t.Name], t.Partitions)
 	}
@@ -197,6 +199,9 @@ func (v *validator) fault(f *Fault) error {
 	if f.By < -Never || f.By > Never {
 		err = cmp.Or(err, errors.New(`"by" is out of range`))
 	}
+	if f.Down && f.Kind != Outage {
+		err = cmp.Or(err, errors.New(`"down" needs the kind outage`))
+	}
 	if f.LedgerOnly && f.Kind != CorruptState {
 		err = cmp.Or(err, errors.New(`"ledger_only" needs the kind corrupt-state`))
 	}
@@ -228,6 +233,11 @@ func (v *validator) call(c *Call) error {
 	}
 	if c.TopicFull && (c.Op != Produce || c.Outcome != Refused) {
 		err = cmp.Or(err, errors.New(`"topic_full" needs a produce with the outcome refused`))
+	}
+	if c.Schedule != nil {
+		if err = cmp.Or(err, c.Schedule.validate()); !v.hasEpoch {
+			err = cmp.Or(err, errors.New(`a schedule needs the header's "epoch"`))
+		}
 	}
 	if c.Op == Deliver {
 		err = cmp.Or(err, requireText("handle", c.Handle))

@@ -114,6 +114,9 @@ func (c *checker) hint(claim *claim, at time.Duration) string {
 	if claim.promise == Progress {
 		return "no fault was under way, and the recovery from the last one was over"
 	}
+	if claim.promise == OnSchedule {
+		return "it is judged by the nodes' wall clocks, with all their steps"
+	}
 	explains := func(kind FaultKind, when time.Duration) bool {
 		d := newDeriver(c.Header, []Fault{{Kind: kind, Start: when, End: when}})
 		d.forFault(&d.faults[0])

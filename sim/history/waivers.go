@@ -100,6 +100,9 @@ var rowTrouble = Row{
 	"Absent faults, a waiting consumer gets any message that the limits allow",
 }
 
+// The exception for schedules.
+var rowOutage = Row{"an outage, or a jump of the clocks", "Afterwards only the latest occurrence is produced."}
+
 // The times in those rows.
 const (
 	defaultCrashWindow     = 100 * time.Millisecond
@@ -257,7 +260,7 @@ func before(f *Fault, row Row, replicas int) Waiver {
 func (d *deriver) forFault(f *Fault) {
 	switch f.Kind {
 	case Outage:
-		return // see forReroutes and troubles
+		return // see forReroutes and troublesOf
 	case Move:
 		d.endsPlainLeases(f)
 	case Stop:
