@@ -93,7 +93,10 @@ func (p *Process) Instant(t env.Instant) env.Instant { return p.instant(int64(t)
 func (p *Process) TrueTime(i env.Instant) env.Instant { return env.Instant(p.trueTime(i)) }
 
 // Wall returns the machine's wall-clock time.
-func (m *Machine) Wall() env.Wall { return env.Wall(epoch + m.wall.read(m.w.now)) }
+func (m *Machine) Wall() env.Wall { return env.Wall(m.w.epoch + m.wall.read(m.w.now)) }
+
+// SetEpoch sets what the wall clocks show at true time 0. Call it before any task has read one.
+func (w *World) SetEpoch(t time.Time) { w.epoch = t.UnixNano() }
 
 // JumpWall moves the wall clock by d, which may be negative.
 func (m *Machine) JumpWall(d time.Duration) {

@@ -42,7 +42,7 @@ func (b *backend) Now() env.Instant {
 func (b *backend) Wall() env.Wall {
 	p := (*Process)(b)
 	if p.machine == nil {
-		return env.Wall(epoch + p.w.now)
+		return env.Wall(p.w.epoch + p.w.now)
 	}
 	return p.machine.Wall()
 }

@@ -43,8 +43,8 @@ type Options struct {
 	Hang func(report string)
 }
 
-// epoch is the wall clock, in unix nanoseconds, at true time 0: 2026-01-01 00:00 UTC.
-const epoch = 1_767_225_600_000_000_000
+// defaultEpoch is the wall clock, in unix nanoseconds, at true time 0: 2026-01-01 00:00 UTC.
+const defaultEpoch = 1_767_225_600_000_000_000
 
 // World is a simulated environment: a scheduler, a clock, machines and a network. Create one with
 // [New]. It is not safe for concurrent use.
@@ -56,6 +56,7 @@ type World struct {
 
 	// Time and scheduling.
 	now      int64 // true time in nanoseconds
+	epoch    int64 // see SetEpoch
 	end      int64 // time limit of the current Run
 	sched    scheduler
 	ready    readyQueue
@@ -89,7 +90,7 @@ type World struct {
 
 // New returns a world at true time 0 without tasks or machines.
 func New(o Options) *World {
-	w := &World{options: o, points: map[string]*place{}}
+	w := &World{options: o, epoch: defaultEpoch, points: map[string]*place{}}
 	w.entropy = entropy{state: o.Seed, replay: o.Choices, record: o.Record, tail: o.Tail}
 	if o.Choices != nil && len(o.Choices) == 0 {
 		w.entropy.replay = []uint32{}

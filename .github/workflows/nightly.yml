@@ -91,7 +91,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster, generated]
+        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster, schedules, generated]
         shard: [1, 2, 3, 4, 5, 6, 7, 8]
     steps:
       - uses: actions/download-artifact@v4
@@ -115,7 +115,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster, generated]
+        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster, schedules, generated]
     steps:
       - uses: actions/download-artifact@v4
         with:

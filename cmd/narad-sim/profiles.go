@@ -27,6 +27,7 @@ var profiles = []struct {
 	{workload.OrderedReplicasProfile, "the same with three copies and lost disks"},
 	{workload.NamedProfile, "operators list, delete, run and redrive single messages, with one copy or three"},
 	{workload.SteadyProfile, "steady load, under which messages arrive and space is freed in time"},
+	{workload.SchedulesProfile, "cron schedules through hours of faults and a change of summer time"},
 	{workload.CancelProfile, "consumers that disconnect early"},
 	{workload.PinnedProfile, "consumers of one partition next to those of the whole topic"},
 	{workload.SparseProfile, "seconds between messages, so that every consumer waits"},

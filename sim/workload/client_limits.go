@@ -84,6 +84,8 @@ func canHaveLimits(p *plan) bool {
 	switch {
 	case p.service() == steadyLoad:
 		return false // it demands that every message is delivered at once
+	case p.service() == scheduling:
+		return false // the history does not count scheduled messages towards a topic's size
 	case p.hasRestores():
 		return false // a restore may bring back limits that were removed
 	case p.Wide > 0:

@@ -107,7 +107,7 @@ var beyond = map[string]string{
 // elsewhere lists the points that Points leaves out.
 var elsewhere = slices.Concat([]string{
 	"committer: at the device, not flushed", // a simulated disk has no device cache to flush
-}, replicaPoints, compactionPoints)
+}, replicaPoints, compactionPoints, []string{claimedPoint, storedPoint})
 
 // replicaPoints are only reached by ReplicasProfile.
 var replicaPoints = []string{

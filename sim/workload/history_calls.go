@@ -287,6 +287,9 @@ func (h *recorder) delivered(consume history.Call, ds []*engine.Delivery) {
 			Partition: int(d.Partition), Offset: d.Offset, Handle: nameOfHandle(d.Handle),
 			Count: d.DeliveryCount, Visibility: consume.Visibility, Embedded: consume.Embedded,
 		}
+		if strings.HasPrefix(d.ID, history.ScheduledPrefix) { // all have the same payload
+			c.Message = d.ID
+		}
 		if d.Durable != nil {
 			c.Incarnation = h.incarnation(d.Durable.Receipt.Incarnation)
 			c.FirstReceived = d.Durable.FirstReceived.UnixMilli()

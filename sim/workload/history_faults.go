@@ -377,6 +377,7 @@ func (n *node) recordExit() {
 	}
 	n.loseConsumes()
 	n.beginFault(openFault{what: down}, history.Outage, append(noPartitions, n.served...))
+	h.Faults[n.openFaults[openFault{what: down}]].Down = true
 	n.beginFault(openFault{what: starting}, history.Outage, noPartitions)
 	n.served = nil
 	if last := len(n.outages) - 1; last < 0 || n.outages[last].until != history.Never {

@@ -182,7 +182,8 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 	}
 	isCluster := profile.Base() == ClusterProfile || profile == ReplicasProfile ||
 		profile == RestoreClusterProfile
-	if profile.isSteady(seed) || isCluster && derive(seed, "prompt", 3) == 0 {
+	isTimed := profile.isSteady(seed) || profile.scheduledBase(seed) != ""
+	if isTimed || isCluster && derive(seed, "prompt", 3) == 0 {
 		return p // more runs in which time bounds can be checked
 	}
 	if profile == OrderedReplicasProfile {

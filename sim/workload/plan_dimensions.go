@@ -100,6 +100,9 @@ func drawWorkload(w *sim.World, seed uint64, policy sim.Policy, profile Profile)
 	if slices.Contains(orderedProfiles, profile) {
 		return orderedPlan(w, policy, profile)
 	}
+	if base := profile.scheduledBase(seed); base != "" {
+		return schedulesPlan(w, policy, profile, base)
+	}
 	if base := profile.namedBase(seed, policy); base != "" {
 		return namedPlan(w, policy, base)
 	}

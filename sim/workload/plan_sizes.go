@@ -135,7 +135,7 @@ func (r *run) mayStretch(profile Profile) bool {
 	p := &r.plan
 	mixed := slices.Contains([]Profile{NodeProfile, ClusterProfile, ReplicasProfile}, profile.Base())
 	special := p.Wide > 0 || p.Retention > 0 || p.Frame > 0 || p.Size > 20_000 || r.uses(namedActions)
-	return r.uses(ordering) || mixed && !special && !r.uses(steadyLoad)
+	return r.uses(ordering) || mixed && !special && !r.uses(steadyLoad) && !r.uses(scheduling)
 }
 
 func (r *run) isStretched() bool {

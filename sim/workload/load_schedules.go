@@ -1,0 +1,237 @@
+package workload
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	clusternode "narad/cluster/node"
+	"narad/engine"
+	"narad/engine/event"
+	"narad/engine/ledger"
+	"narad/internal/metastore"
+	"narad/sim"
+	"narad/sim/history"
+)
+
+// This file gives topics schedules, and aims faults at their runs. The models of check.Node know
+// only messages that a client has sent, so the nodes are black boxes, and the history is the judge.
+
+func init() { registerInCluster(using(scheduling), withSchedules) }
+
+// SchedulesProfile runs two schedules through hours of faults and a change to or from summer time.
+// Its seeds alternate between one node, three nodes with one copy, and three copies.
+const SchedulesProfile Profile = "schedules"
+
+// scheduling is the feature of such a run.
+const scheduling = feature(SchedulesProfile)
+
+// The points between the steps of a run.
+const (
+	claimedPoint = "schedule: claimed, not stored"
+	storedPoint  = "schedule: stored, claim not closed"
+)
+
+// summerChanges are changes to and from summer time, each with a time that it skips or repeats.
+var summerChanges = []struct{ zone, at, cron string }{
+	{"Europe/Berlin", "2027-03-28T01:00:00Z", "30 2 * * *"},
+	{"Europe/Berlin", "2027-10-31T01:00:00Z", "59 2 * * *"},
+	{"America/New_York", "2027-03-14T07:00:00Z", "0 2 * * *"},
+	{"America/New_York", "2027-11-07T06:00:00Z", "*/2 1 * * *"},
+	{"Australia/Lord_Howe", "2027-10-02T15:30:00Z", "*/10 2 * * *"}, // by half an hour
+	{"Australia/Lord_Howe", "2027-04-03T15:00:00Z", "59 1 * * *"},
+}
+
+// scheduledBase returns the profile whose topology a seed of this workload uses, or "" if the seed
+// runs another. One seed in 32 of the node, cluster and replicas profiles runs a few minutes of it.
+func (p Profile) scheduledBase(seed uint64) Profile {
+	bases := []Profile{NodeProfile, ClusterProfile, ReplicasProfile}
+	switch p = cmp.Or(p, NodeProfile); {
+	case p == SchedulesProfile:
+		return bases[seed%3]
+	case slices.Contains(bases, p) && seed%32 == 13:
+		return p
+	}
+	return ""
+}
+
+func schedulesPlan(w *sim.World, policy sim.Policy, profile, base Profile) plan {
+	p := servicePlan(w, scheduling, policy, 3)
+	p.Traffic, p.Think, p.Wait, p.Pause = 2*time.Hour, 40*time.Second, longPoll, time.Second
+	p.Consumers, p.Tracked = 0, trackedPlan{Entries: 64} // see startConsumers
+	p.Clients.Batch, p.Clients.Hold = 5, 0
+	spec := engine.TopicSpec{
+		Name: "often", Partitions: 1 + w.Choose(3), Visibility: 3 * time.Second, Tracked: true,
+		DeleteAcked: w.Chance(1, 3), DurableLeases: w.Chance(1, 4), Ordered: w.Chance(1, 4),
+	}
+	switch base {
+	case NodeProfile:
+		p.Machines = 1
+	case ReplicasProfile: // the heartbeats of its groups make time expensive
+		spec.Replicas, p.Traffic = metastore.ReplicationFactor, 15*time.Minute
+	}
+	if profile != SchedulesProfile {
+		p.Traffic, p.Think = min(p.Traffic/10, 4*time.Minute), 10*time.Second
+	}
+	p.Topics = []engine.TopicSpec{spec, spec}
+	p.Topics[1].Name, p.Topics[1].Partitions = "nightly", 1
+	p.note(purges, w.Chance(1, 4))
+	p.note(growth, w.Chance(1, 4) && !spec.Ordered)
+	drawServiceFaults(w, &p, pick(w, 20*time.Second, 5*time.Minute, time.Hour))
+	p.Crashes = 2 + int(p.Traffic/(5*time.Minute))
+	p.Cluster.Outage = min(pick(w, 5*time.Second, 50*time.Second, 3*time.Minute), p.Traffic/5)
+	return p
+}
+
+// scheduledRun is the state of a run with schedules.
+type scheduledRun struct {
+	*clusterRun
+	zone *time.Location
+	// previous is the last occurrence that was delivered.
+	previous time.Time
+}
+
+func withSchedules(f *clusterRun) part {
+	change := pick(f.w, summerChanges...)
+	at, err := time.Parse(time.RFC3339, change.at)
+	f.verify(err)
+	epoch := at.Add(-f.w.Duration(f.plan.Traffic/4, f.plan.Traffic/2))
+	f.w.SetEpoch(epoch)
+	f.recorders[0].Epoch = epoch
+
+	s := &scheduledRun{clusterRun: f}
+	s.zone, err = time.LoadLocation(change.zone)
+	f.verify(err)
+	// The first topic gets its schedule by an edit, and the second at its creation.
+	nightly := &f.plan.Topics[1]
+	nightly.Schedule, nightly.TimeZone, nightly.SchedulePayload = change.cron, change.zone, s.payload(1)
+	return part{
+		setUp: func() {
+			s.record(1, 0, nightly.Schedule, nightly.SchedulePayload)
+			s.set(0, pick(f.w, "* * * * *", "* * * * *", "* * * * *", "*/2 * * * *"))
+		},
+		traffic: func() {
+			s.startConsumers()
+			s.strikeRuns()
+		},
+		heal: func() { // or the topics would never be drained
+			s.set(0, "")
+			s.set(1, "")
+		},
+		pending: f.unfinished, consumed: s.consumed, event: s.event,
+	}
+}
+
+// payload returns the payload of a new message, since that is what the consumers expect.
+func (s *scheduledRun) payload(topic int) string {
+	_, payload := s.messages.New(s.nodes[0].site(), s.plan.Topics[topic].Name, 0)
+	return string(payload)
+}
+
+// set gives a topic a schedule, or removes it. No fault may be active.
+func (s *scheduledRun) set(topic int, cron string) {
+	start, patch := s.recorders[0].now(), engine.TopicPatch{Schedule: &cron}
+	payload := s.payload(topic)
+	if cron != "" {
+		patch.TimeZone, patch.SchedulePayload = new(s.zone.String()), &payload
+	}
+	s.insist("set a schedule", func(b *clusternode.Node) error {
+		return errOf(s.nodeOf(b).alterTopic(b.Engine, s.plan.Topics[topic].Name, patch))
+	})
+	s.record(topic, start, cron, payload)
+}
+
+func (s *scheduledRun) record(topic int, start time.Duration, cron, payload string) {
+	h := s.recorders[0]
+	c := history.Call{
+		Op: history.SetSchedule, Outcome: history.OK, Start: start, End: h.now(),
+		Topic: s.plan.Topics[topic].Name,
+	}
+	if cron != "" {
+		c.Schedule = &history.Schedule{Cron: cron, TimeZone: s.zone.String(), Content: digest([]byte(payload))}
+	}
+	h.Calls = append(h.Calls, c)
+}
+
+// startConsumers keeps one waiting for each topic, so that an early message is seen early.
+func (s *scheduledRun) startConsumers() {
+	for _, spec := range s.plan.Topics {
+		s.clients.Go("consumer", s.anyNode().consumerOf(spec).loop)
+	}
+}
+
+// strikeRuns inflicts the faults that the nemesis would seldom time right, or make last for long
+// enough.
+func (s *scheduledRun) strikeRuns() {
+	for s.rest(min(s.plan.Traffic/3, 10*time.Minute)) && s.mayStrike() {
+		d := min(s.w.Duration(time.Minute, 4*time.Minute), s.plan.Traffic/2)
+		switch n := s.anyNode(); s.w.Choose(6) {
+		case 0:
+			s.inflict("down", n, d)
+		case 1:
+			for _, other := range s.present()[1:] {
+				if !s.w.Chance(1, 4) {
+					s.strike("down", other, d)
+				}
+			}
+			s.inflict("down", s.present()[0], d)
+		case 2:
+			s.misleadClocks(d)
+		default:
+			if s.quorum != nil && s.quorum.Leader() != "" {
+				n = s.named(s.quorum.Leader())
+			}
+			n.m.ArmCrashAt(sim.CrashKind(s.w.Choose(2)), pick(s.w, storedPoint, storedPoint, claimedPoint), 1)
+			s.during(time.Minute)
+		}
+	}
+}
+
+// misleadClocks steps the leader's clock or all clocks, and corrects them after d.
+func (s *scheduledRun) misleadClocks(d time.Duration) {
+	by, nodes := pick(s.w, 1, 1, time.Duration(-1))*s.w.Duration(time.Second, 10*time.Minute), s.present()
+	if s.quorum != nil && s.quorum.Leader() != "" && s.w.Chance(1, 2) {
+		nodes = []*node{s.named(s.quorum.Leader())}
+	}
+	step := func(by time.Duration) {
+		for _, n := range nodes {
+			n.stepClock(by)
+		}
+	}
+	step(by)
+	s.during(d)
+	step(-by)
+}
+
+// consumed checks the header of each scheduled message, of which the history has only a digest.
+func (s *scheduledRun) consumed(q *consumeCall) {
+	for _, d := range q.deliveries {
+		text, isScheduled := strings.CutPrefix(d.ID, history.ScheduledPrefix)
+		at, err := time.Parse(time.RFC3339, text)
+		if !isScheduled || err != nil {
+			continue // the history reports a message that nobody has produced
+		}
+		at = at.In(s.zone)
+		if got, want := d.Headers["scheduled-for"], at.Format(time.RFC3339); got != want {
+			s.fail("SCH-03", "%s has delivered %s as scheduled for %q, not %s", q.node, d.ID, got, want)
+		}
+		if !s.previous.IsZero() && at.IsDST() != s.previous.IsDST() {
+			s.goal("SCH-03 summer time")
+		}
+		s.previous = at
+	}
+}
+
+func (s *scheduledRun) event(_ *node, v engine.Event) {
+	switch v := v.(type) {
+	case event.RunsMissed:
+		if s.nodes[0].wasDown(v.First.Sub(s.recorders[0].Epoch), s.recorders[0].now()) {
+			s.goal("SCH-01 skipped")
+		}
+	case event.LedgerChanged: // no producer of these runs gives a message an ID
+		if v.Kind == ledger.Duplicate && s.w.Stats().Points[storedPoint].Crashed != [2]int64{} {
+			s.goal("SCH-01 repeat")
+		}
+	}
+}
