@@ -321,7 +321,11 @@ func (c *checker) checkMissed(t *topic, v *term, calm spans) {
 		p.End = min(owed, t.drained)
 		m := &message{name: p.ID, produces: []*Call{p}, sent: due}
 		r := ruling{due, &Waiver{Row: rowOutage}}
-		if owed < Never {
+		switch {
+		case owed == Never:
+		case c.skipsAgain(t, v, i, owed):
+			r.waiver.Row = rowSecondSkip
+		default:
 			r = c.mayBeLost(t, m, p)
 		}
 		claim := c.lossClaim(t, m, p)
@@ -330,6 +334,20 @@ func (c *checker) checkMissed(t *topic, v *term, calm spans) {
 			c.report(claim, "SCH-01", owed, "was never delivered, although it was due for %v without a fault", runsWithin)
 		}
 	}
+}
+
+// skipsAgain reports whether, by the given time, the clocks have jumped over v's ith occurrence to
+// a later one, and have then passed another that has not run.
+func (c *checker) skipsAgain(t *topic, v *term, i int, by time.Duration) bool {
+	hasLanded := false
+	for i++; i+1 < len(v.occurrences) && reached(c.clocks, v.occurrences[i+1]) <= by; i++ {
+		hasRun := func(r scheduledRun) bool { return r.occurrence == v.occurrences[i] && r.first.End <= by }
+		if hasLanded && !slices.ContainsFunc(t.ran, hasRun) {
+			return true
+		}
+		hasLanded = hasLanded || c.wasLatest(v, i, by)
+	}
+	return false
 }
 
 // owedBy returns when an occurrence must have been claimed, or Never. It is the latest one while

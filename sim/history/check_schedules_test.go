@@ -107,6 +107,11 @@ func TestOnlyTheLatestOccurrenceIsCaughtUp(t *testing.T) {
 		situation{"", jumped + "30 ran 1; 90 ran 2; 150 ran 3; 330 ran 6; 340 drained"},
 		situation{"SCH-01", jumped + "30 ran 1; 90 ran 2; 330 ran 6; 340 drained"},
 		situation{"INV-15", jumped + "270 ran 5 copy=2"})
+
+	const ahead, back = "10 clock by=600 node=n1; 11 ran 10; 30 ran 11; ", "200 clock by=-600 node=n1; 260 drained"
+	judgeSchedules(t, 1, 1,
+		situation{"SCH-01", ahead + "90 ran 12; 150 ran 13; " + back},
+		situation{"", ahead + "80 outage until=160; 161 ran 13; " + back})
 }
 
 // SCH-03
