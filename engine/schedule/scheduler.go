@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -140,6 +141,14 @@ func (s *Scheduler) load(state *metastore.State) {
 		}
 		s.entries = append(s.entries, e)
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.failing, func(name string, _ int64) bool { return !s.isScheduled(name) })
+}
+
+func (s *Scheduler) isScheduled(topic string) bool {
+	t, _ := s.meta.State().Topic(topic)
+	return t.Schedule != ""
 }
 
 // start begins a topic's run, unless one is in progress.
@@ -225,7 +234,7 @@ func (s *Scheduler) report(e *entry, occurrence int64, err error) {
 	failed := err != nil && occurrence != 0 && !s.loop.Stopped()
 	s.mu.Lock()
 	isNew := failed && s.failing[name] != occurrence
-	if failed {
+	if failed && s.isScheduled(name) { // or load may have forgotten the topic already
 		s.failing[name] = occurrence
 	} else {
 		delete(s.failing, name)
