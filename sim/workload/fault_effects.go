@@ -6,6 +6,7 @@ import (
 	"narad/env"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/history"
 )
 
 // This file has what each fault does to a machine, and what the nodes' checkers are told about it.
@@ -72,6 +73,10 @@ func (n *node) hangDisk(d time.Duration) (end func()) {
 	endTrouble := n.noteDiskTrouble(check.DiskHung)
 	n.m.HangDisk(d)
 	return func() {
+		// The kernel reports only the calls that hang. A member's watchdog needs none to refuse work.
+		if h, from := n.history, now.Sub(0)+stallTimeout; n.run.cluster != nil && from < h.now() {
+			h.Faults[h.add(history.Outage, n.name, 0, noPartitions)].Start = from
+		}
 		n.hungSince = env.Forever
 		endTrouble()
 	}
