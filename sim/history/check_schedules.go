@@ -17,10 +17,9 @@ import (
 const (
 	// runsWithin is how long an occurrence may be due, absent faults, without having been claimed.
 	runsWithin = 5 * time.Second
-	// jumpSpares is how close to the end of a clock's jump an occurrence need not run when the clock
-	// is set back: a minute before the occurrence that the jump has made due, which may be a minute
-	// old itself.
-	jumpSpares = 2 * time.Minute
+	// jumpSpares is the end of a jump, in which clocks that are set back repeat nothing. It counts
+	// from the occurrence that the jump has made due.
+	jumpSpares = time.Minute
 )
 
 // era is a time in which no clock was stepped, and no node went down or came back.
@@ -316,7 +315,7 @@ func (c *checker) checkMissed(t *topic, v *term, calm spans) {
 		if occurrence <= set || due > min(v.certain.to, t.drained) || slices.ContainsFunc(t.ran, hasRun) {
 			continue
 		}
-		owed := c.owedBy(t, span{occurrence, v.occurrences[i+1]}, v.certain, calm)
+		owed := c.owedBy(t, v, i, calm)
 		p := c.scheduledProduce(t, v.Schedule, c.idOf(occurrence), due)
 		p.End = min(owed, t.drained)
 		m := &message{name: p.ID, produces: []*Call{p}, sent: due}
@@ -350,24 +349,29 @@ func (c *checker) skipsAgain(t *topic, v *term, i int, by time.Duration) bool {
 	return false
 }
 
-// owedBy returns when an occurrence must have been claimed, or Never. It is the latest one while
-// the clocks show a reading within readings.
-func (c *checker) owedBy(t *topic, readings, inEffect span, calm spans) time.Duration {
+// owedBy returns when v's ith occurrence must have been claimed, or Never.
+func (c *checker) owedBy(t *topic, v *term, i int, calm spans) time.Duration {
+	next := v.occurrences[i+1]
+	until := next // the reading of the clocks up to which it is owed
 	for _, e := range c.clocks {
-		due := span{latest(readings.from, e.slowest()), earliest(readings.to, e.trusted()[0])}
+		due := span{latest(v.occurrences[i], e.slowest()), earliest(until, e.trusted()[0])}
 		// It may have been claimed for the only copy of a partition that has then gone down.
 		isStranded := e.down > 0 && due.from < e.from+recovery && !t.termsDuring(e.from, e.to).replicated
-		due = due.within(e.span).within(inEffect)
-		for i := 0; !isStranded && !due.isEmpty() && i < len(calm); i++ {
-			if s := due.within(calm[i]); s.to-s.from >= runsWithin+c.Slack {
+		due = due.within(e.span).within(v.certain)
+		for k := 0; !isStranded && !due.isEmpty() && k < len(calm); k++ {
+			if s := due.within(calm[k]); s.to-s.from >= runsWithin+c.Slack {
 				return s.from + runsWithin + c.Slack
 			}
 		}
-		// A clock that is set back repeats only what it had jumped over.
+		// Clocks that are set back repeat only what they had jumped over.
 		for _, offset := range e.trusted() {
-			from := max(latest(readings.from+jumpSpares, offset), latest(readings.to, offset))
-			if e.from <= from && earliest(readings.to, offset) <= e.to {
+			switch {
+			case e.to < earliest(next, offset):
+			case e.from <= latest(next, offset):
 				return Never
+			default:
+				after, _ := slices.BinarySearch(v.occurrences, earliest(e.from, -offset))
+				until = min(until, v.occurrences[max(after-1, i+1)]-jumpSpares)
 			}
 		}
 	}
