@@ -85,6 +85,7 @@ const (
 	writingToDamaged               // the node appends to a damaged file of acks
 	stillLeading                   // the node still leads a group that has a newer leader
 	walFailed                      // the node accepts no produces
+	metadataFailed                 // a single node can change no metadata, and so runs no schedule
 	moving                         // a partition with one copy is frozen or sealed
 	down                           // from the end of a process until the first event of the next
 	starting                       // from the end of a process until the next one serves

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -223,8 +224,13 @@ func (s *scheduledRun) consumed(q *consumeCall) {
 	}
 }
 
-func (s *scheduledRun) event(_ *node, v engine.Event) {
+func (s *scheduledRun) event(at *node, v engine.Event) {
 	switch v := v.(type) {
+	case event.RunFailed:
+		if errors.Is(v.Err, metastore.ErrFailed) { // which lasts until an operator restarts the node
+			at.beginFault(openFault{what: metadataFailed}, history.Outage, noPartitions)
+			at.failedChange(v.Err)
+		}
 	case event.RunsMissed:
 		if s.nodes[0].wasDown(v.First.Sub(s.recorders[0].Epoch), s.recorders[0].now()) {
 			s.goal("SCH-01 skipped")
