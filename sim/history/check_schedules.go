@@ -336,15 +336,17 @@ func (c *checker) checkMissed(t *topic, v *term, calm spans) {
 }
 
 // skipsAgain reports whether, by the given time, the clocks have jumped over v's ith occurrence to
-// a later one, and have then passed another that has not run.
+// a later one, and have then passed another that has not run, or gone back to one between the two.
 func (c *checker) skipsAgain(t *topic, v *term, i int, by time.Duration) bool {
 	hasLanded := false
 	for i++; i+1 < len(v.occurrences) && reached(c.clocks, v.occurrences[i+1]) <= by; i++ {
 		hasRun := func(r scheduledRun) bool { return r.occurrence == v.occurrences[i] && r.first.End <= by }
-		if hasLanded && !slices.ContainsFunc(t.ran, hasRun) {
+		wasLatest := c.wasLatest(v, i, by)
+		wasJumped := reached(c.clocks, v.occurrences[i]) == reached(c.clocks, v.occurrences[i+1])
+		if hasLanded && !slices.ContainsFunc(t.ran, hasRun) || wasJumped && wasLatest {
 			return true
 		}
-		hasLanded = hasLanded || c.wasLatest(v, i, by)
+		hasLanded = hasLanded || wasLatest
 	}
 	return false
 }
