@@ -134,7 +134,8 @@ func (c *checker) addScheduledProduce(m *message, d *Call) {
 		return
 	}
 	occurrence, isScheduled := c.occurrenceOf(d.ID)
-	if !isScheduled || slices.ContainsFunc(m.produces, func(p *Call) bool { return p.Topic == t.name }) {
+	isHere := func(p *Call) bool { return p.Topic == t.name }
+	if !isScheduled || slices.ContainsFunc(m.produces, isHere) {
 		return
 	}
 	var s *Schedule
@@ -173,7 +174,8 @@ func (c *checker) termsOf(t *topic) (all []term) {
 	}
 	for i, set := range t.schedules {
 		v := term{
-			Schedule: set.Schedule, possible: span{set.Start, Never}, certain: span{set.latestEffect(), Never},
+			Schedule: set.Schedule,
+			possible: span{set.Start, Never}, certain: span{set.latestEffect(), Never},
 		}
 		for _, next := range t.schedules[i+1:] {
 			v.possible.to = min(v.possible.to, next.latestEffect())
@@ -217,7 +219,8 @@ func (c *checker) checkRun(t *topic, terms []term, r scheduledRun) {
 		isReal, wasLatest = true, wasLatest || c.wasLatest(&v, i, seen)
 		for _, e := range c.clocks {
 			for _, offset := range e.offsets { // the node that has set the schedule may have any
-				isNew = isNew || e.to > v.possible.from && latest(r.occurrence, offset) >= max(e.from, v.possible.from)
+				from := max(e.from, v.possible.from)
+				isNew = isNew || from < e.to && from <= latest(r.occurrence, offset)
 			}
 		}
 	}
@@ -226,13 +229,15 @@ func (c *checker) checkRun(t *topic, terms []term, r scheduledRun) {
 	c.count(claim, ruling{void: Never}, seen+1, false)
 	switch at := reached(c.clocks, r.occurrence); {
 	case seen < at:
-		c.report(claim, "SCH-02", seen, "was delivered %v before a majority of the clocks reached its time", at-seen)
+		c.report(claim, "SCH-02", seen,
+			"was delivered %v before a majority of the clocks reached its time", at-seen)
 	case !isReal || c.idOf(r.occurrence) != r.first.ID:
 		c.report(claim, "SCH-03", seen, "is no occurrence of the topic's schedule")
 	case !isNew:
 		c.report(claim, "SCH-01", seen, "is an occurrence from before its schedule was set")
 	case !wasLatest:
-		c.report(claim, "SCH-01", seen, "was produced although it was not the latest occurrence that was due")
+		c.report(claim, "SCH-01", seen,
+			"was produced although it was not the latest occurrence that was due")
 	}
 }
 
@@ -241,8 +246,8 @@ func (c *checker) checkRun(t *topic, terms []term, r scheduledRun) {
 func (c *checker) wasLatest(v *term, i int, by time.Duration) bool {
 	return i+1 < len(v.occurrences) && slices.ContainsFunc(c.clocks, func(e era) bool {
 		return !e.isOutage() && slices.ContainsFunc(e.trusted(), func(offset time.Duration) bool {
-			due := span{earliest(v.occurrences[i], offset), min(latest(v.occurrences[i+1], offset), by+1)}
-			return !due.within(e.span).within(v.possible).isEmpty()
+			due := span{earliest(v.occurrences[i], offset), latest(v.occurrences[i+1], offset)}
+			return !due.within(span{e.from, min(e.to, by+1)}).within(v.possible).isEmpty()
 		})
 	})
 }
@@ -295,9 +300,10 @@ func (c *checker) calmFor(t *topic) (calm spans) {
 // down. With one copy, only a delivery shows that, and an ordered topic cannot choose.
 func (c *checker) doesWithout(t *topic, down *Fault) bool {
 	terms := t.termsDuring(down.Start, down.End)
-	return terms.replicated || terms.kind != Ordered && slices.ContainsFunc(c.copies, func(k *storedCopy) bool {
+	cameMeanwhile := func(k *storedCopy) bool {
 		return k.topic == t && k.first().End > down.Start+recovery && k.first().End < down.End
-	})
+	}
+	return terms.replicated || terms.kind != Ordered && slices.ContainsFunc(c.copies, cameMeanwhile)
 }
 
 // checkMissed checks that each occurrence has run which was the latest one for a calm while.
@@ -312,7 +318,8 @@ func (c *checker) checkMissed(t *topic, v *term, calm spans) {
 	for i, occurrence := range v.occurrences[:max(len(v.occurrences)-1, 0)] {
 		hasRun := func(r scheduledRun) bool { return r.occurrence == occurrence }
 		due := reached(c.clocks, occurrence)
-		if occurrence <= set || due > min(v.certain.to, t.drained) || slices.ContainsFunc(t.ran, hasRun) {
+		if occurrence <= set || due > min(v.certain.to, t.drained) ||
+			slices.ContainsFunc(t.ran, hasRun) {
 			continue
 		}
 		owed := c.owedBy(t, v, i, calm)
@@ -330,7 +337,8 @@ func (c *checker) checkMissed(t *topic, v *term, calm spans) {
 		claim := c.lossClaim(t, m, p)
 		claim.promise = OnSchedule
 		if c.count(claim, r, t.drained+1, true); r.void > t.drained {
-			c.report(claim, "SCH-01", owed, "was never delivered, although it was due for %v without a fault", runsWithin)
+			c.report(claim, "SCH-01", owed,
+				"was never delivered, although it was due for %v without a fault", runsWithin)
 		}
 	}
 }
@@ -340,7 +348,9 @@ func (c *checker) checkMissed(t *topic, v *term, calm spans) {
 func (c *checker) skipsAgain(t *topic, v *term, i int, by time.Duration) bool {
 	hasLanded := false
 	for i++; i+1 < len(v.occurrences) && reached(c.clocks, v.occurrences[i+1]) <= by; i++ {
-		hasRun := func(r scheduledRun) bool { return r.occurrence == v.occurrences[i] && r.first.End <= by }
+		hasRun := func(r scheduledRun) bool {
+			return r.occurrence == v.occurrences[i] && r.first.End <= by
+		}
 		wasLatest := c.wasLatest(v, i, by)
 		wasJumped := reached(c.clocks, v.occurrences[i]) == reached(c.clocks, v.occurrences[i+1])
 		if hasLanded && !slices.ContainsFunc(t.ran, hasRun) || wasJumped && wasLatest {
@@ -358,7 +368,8 @@ func (c *checker) owedBy(t *topic, v *term, i int, calm spans) time.Duration {
 	for _, e := range c.clocks {
 		due := span{latest(v.occurrences[i], e.slowest()), earliest(until, e.trusted()[0])}
 		// It may have been claimed for the only copy of a partition that has then gone down.
-		isStranded := e.down > 0 && due.from < e.from+recovery && !t.termsDuring(e.from, e.to).replicated
+		isStranded := e.down > 0 && due.from < e.from+recovery &&
+			!t.termsDuring(e.from, e.to).replicated
 		due = due.within(e.span).within(v.certain)
 		for k := 0; !isStranded && !due.isEmpty() && k < len(calm); k++ {
 			if s := due.within(calm[k]); s.to-s.from >= runsWithin+c.Slack {

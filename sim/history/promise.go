@@ -26,7 +26,7 @@ const (
 	InOrder                     // the messages of an ordered key take turns, in the order of acceptance
 	WithinLimits                // leases stay within the concurrencies and rates, and a topic within its size
 	Progress                    // absent faults, a waiting consumer gets a due message, and a topic with room accepts
-	OnSchedule                  // a schedule's occurrence runs, not early, and after an outage only if it is the latest
+	OnSchedule                  // the latest occurrence of a schedule runs, and never early
 	promiseCount
 )
 

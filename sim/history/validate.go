@@ -103,7 +103,8 @@ var (
 	// The operations that name a lease by its handle, and those that name a message.
 	opsWithHandle  = []Op{Ack, Nack, Release, Reject, Extend, Delete, ChangeVisibility}
 	opsWithMessage = []Op{Produce, Deliver, Run, Remove, DeadLetter}
-	allOps         = slices.Concat(opsWithMessage, opsWithHandle, []Op{Consume, Redrive, Purge, SetSchedule, Drained})
+	allOps         = slices.Concat(opsWithMessage, opsWithHandle,
+		[]Op{Consume, Redrive, Purge, SetSchedule, Drained})
 )
 
 func (op Op) isKnown() bool { return slices.Contains(allOps, op) }

@@ -102,7 +102,10 @@ var rowTrouble = Row{
 
 // The exceptions for schedules.
 var (
-	rowOutage     = Row{"an outage, or a jump of the clocks", "Afterwards only the latest occurrence is produced."}
+	rowOutage = Row{
+		"an outage, or a jump of the clocks",
+		"Afterwards only the latest occurrence is produced.",
+	}
 	rowSecondSkip = Row{
 		"a clock was set back over two skips",
 		"Narad remembers only the last stretch of skipped occurrences.",

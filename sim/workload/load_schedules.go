@@ -106,7 +106,8 @@ func withSchedules(f *clusterRun) part {
 	f.verify(err)
 	// The first topic gets its schedule by an edit, and the second at its creation.
 	nightly := &f.plan.Topics[1]
-	nightly.Schedule, nightly.TimeZone, nightly.SchedulePayload = change.cron, change.zone, s.payload(1)
+	nightly.Schedule, nightly.TimeZone = change.cron, change.zone
+	nightly.SchedulePayload = s.payload(1)
 	return part{
 		setUp: func() {
 			s.record(1, 0, nightly.Schedule, nightly.SchedulePayload)
@@ -150,7 +151,9 @@ func (s *scheduledRun) record(topic int, start time.Duration, cron, payload stri
 		Topic: s.plan.Topics[topic].Name,
 	}
 	if cron != "" {
-		c.Schedule = &history.Schedule{Cron: cron, TimeZone: s.zone.String(), Content: digest([]byte(payload))}
+		c.Schedule = &history.Schedule{
+			Cron: cron, TimeZone: s.zone.String(), Content: digest([]byte(payload)),
+		}
 	}
 	h.Calls = append(h.Calls, c)
 }
@@ -183,7 +186,8 @@ func (s *scheduledRun) strikeRuns() {
 			if s.quorum != nil && s.quorum.Leader() != "" {
 				n = s.named(s.quorum.Leader())
 			}
-			n.m.ArmCrashAt(sim.CrashKind(s.w.Choose(2)), pick(s.w, storedPoint, storedPoint, claimedPoint), 1)
+			kind := sim.CrashKind(s.w.Choose(2))
+			n.m.ArmCrashAt(kind, pick(s.w, storedPoint, storedPoint, claimedPoint), 1)
 			s.during(time.Minute)
 		}
 	}
@@ -191,7 +195,8 @@ func (s *scheduledRun) strikeRuns() {
 
 // misleadClocks steps the leader's clock or all clocks, and corrects them after d.
 func (s *scheduledRun) misleadClocks(d time.Duration) {
-	by, nodes := pick(s.w, 1, 1, time.Duration(-1))*s.w.Duration(time.Second, 10*time.Minute), s.present()
+	by := pick[time.Duration](s.w, 1, 1, -1) * s.w.Duration(time.Second, 10*time.Minute)
+	nodes := s.present()
 	if s.quorum != nil && s.quorum.Leader() != "" && s.w.Chance(1, 2) {
 		nodes = []*node{s.named(s.quorum.Leader())}
 	}
@@ -215,7 +220,8 @@ func (s *scheduledRun) consumed(q *consumeCall) {
 		}
 		at = at.In(s.zone)
 		if got, want := d.Headers["scheduled-for"], at.Format(time.RFC3339); got != want {
-			s.fail("SCH-03", "%s has delivered %s as scheduled for %q, not %s", q.node, d.ID, got, want)
+			s.fail("SCH-03", "%s has delivered %s as scheduled for %q, not %s",
+				q.node, d.ID, got, want)
 		}
 		if !s.previous.IsZero() && at.IsDST() != s.previous.IsDST() {
 			s.goal("SCH-03 summer time")
