@@ -39,8 +39,8 @@ type Header struct {
 	// [Consume], and each delay or outage that exceeds Slack is a [Fault]. Only then is [Progress]
 	// judged. A recorder of real processes cannot know that much.
 	Complete bool `json:"complete,omitempty"`
-	// Epoch is what the nodes' wall clocks showed at time 0, but for the steps of each [Clock]. Only
-	// a history with a schedule needs it.
+	// Epoch is what the nodes' wall clocks showed at time 0, but for the steps of each [Clock].
+	// Only a history with a schedule needs it.
 	Epoch time.Time `json:"epoch,omitzero"`
 }
 

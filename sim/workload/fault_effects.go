@@ -73,7 +73,7 @@ func (n *node) hangDisk(d time.Duration) (end func()) {
 	endTrouble := n.noteDiskTrouble(check.DiskHung)
 	n.m.HangDisk(d)
 	return func() {
-		// The kernel reports only the calls that hang. A member's watchdog needs none to refuse work.
+		// The kernel reports only calls that hang. A member's watchdog needs none to refuse work.
 		if h, from := n.history, now.Sub(0)+stallTimeout; n.run.cluster != nil && from < h.now() {
 			h.Faults[h.add(history.Outage, n.name, 0, noPartitions)].Start = from
 		}
