@@ -60,8 +60,8 @@ type MessagePage struct {
 	// Skipped: corrupt records, nodes that may still hold messages, or a takeover during the list.
 	// It is empty unless [ListRequest.Complete] is set.
 	Omissions []string
-	// ParentPartitions has the partition of the topic's parent for each source in the origins of its
-	// copies. Their sequence numbers are offsets there. It too needs [ListRequest.Complete].
+	// ParentPartitions has the partition of the topic's parent for each source in the origins of
+	// its copies. Their sequence numbers are offsets there. It too needs [ListRequest.Complete].
 	ParentPartitions map[uint32]int32
 }
 
@@ -171,7 +171,8 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 	return page, nil
 }
 
-// parentPartitions returns [MessagePage.ParentPartitions], which is nil unless the topic is a child.
+// parentPartitions returns [MessagePage.ParentPartitions], which is nil unless the topic is a
+// child.
 func (n *Node) parentPartitions(child string) map[uint32]int32 {
 	s := n.State()
 	parent, isChild := s.Topic(s.Parent(child))

@@ -103,6 +103,26 @@ func TestScheduleOutlivesAWrongDate(t *testing.T) {
 	})
 }
 
+// SCH-02
+func TestScheduleOutlivesAnOutageUnderAWrongDate(t *testing.T) {
+	inHours(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(everyTenMinutes)
+		l.sleep(time.Minute)
+		l.m.JumpWall(48 * time.Hour)
+		l.sleep(time.Minute)
+		l.close()
+		l.sleep(20 * time.Minute)
+		l.mustBoot()
+		require.ElementsMatch(t, []string{"3 00:00", "3 00:20"}, l.runs())
+		for _, want := range []string{"2 00:20", "1 00:20"} { // corrected in two steps
+			l.m.JumpWall(-24 * time.Hour)
+			l.sleep(time.Minute)
+			require.Equal(t, []string{want}, l.runs())
+		}
+	})
+}
+
 func TestScheduleFollowsItsTopic(t *testing.T) {
 	inHours(t, func(l *lab) {
 		l.mustBoot()

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"slices"
 	"time"
 
 	"narad/internal/cron"
@@ -10,6 +11,10 @@ import (
 // clockSlack is how far the time may go back, in seconds, before the clocks count as corrected. It
 // goes back a little when another majority responds.
 const clockSlack = 60
+
+// maxGaps bounds a record. The earliest gap goes first, since clocks are least likely to return to
+// it.
+const maxGaps = 16
 
 // follow brings r up to date with the topic's last edit and purge, and with the time.
 func follow(r *metastore.Runs, t *metastore.Topic, now int64) {
@@ -24,13 +29,15 @@ func follow(r *metastore.Runs, t *metastore.Topic, now int64) {
 	}
 }
 
-// pending returns the time after which occurrences can still be claimed. inGap is set if the clocks
-// have come back to those that were skipped.
-func pending(r *metastore.Runs, c cron.Schedule, now int64) (after int64, inGap bool) {
-	if after := max(r.GapStart, r.Start); now < r.GapEnd-clockSlack && c.Next(after) < r.GapEnd {
-		return after, true
+// pending returns the time after which occurrences can still be claimed. gap is the index in r.Gaps
+// to which the clocks have come back, or -1.
+func pending(r *metastore.Runs, c cron.Schedule, now int64) (after int64, gap int) {
+	for i, g := range r.Gaps {
+		if after := max(g.Start, r.Start); now < g.End-clockSlack && c.Next(after) < g.End {
+			return after, i
+		}
 	}
-	return max(r.Through, r.Start), false
+	return max(r.Through, r.Start), -1
 }
 
 // due returns the occurrence that should be claimed now, if there is one.
@@ -42,15 +49,18 @@ func due(r *metastore.Runs, c cron.Schedule, now int64) (occurrence int64, found
 // open records the claim of the occurrence that is due. It returns the first occurrence that is
 // given up for it, or 0.
 func open(r *metastore.Runs, c cron.Schedule, now int64, claim metastore.Claim) (missed int64) {
-	after, inGap := pending(r, c, now)
+	after, gap := pending(r, c, now)
 	first := c.Next(after)
-	switch {
-	case inGap:
-		r.GapStart = claim.Occurrence
-	case first < claim.Occurrence:
-		r.GapStart, r.GapEnd = after, claim.Occurrence
+	gaps := slices.Clone(r.Gaps)
+	if gap >= 0 {
+		gaps[gap].Start = claim.Occurrence
+	} else {
+		gap, r.Through = len(gaps), claim.Occurrence
 	}
-	r.Through = max(r.Through, claim.Occurrence)
+	if first < claim.Occurrence {
+		gaps = slices.Insert(gaps, gap, metastore.Gap{Start: after, End: claim.Occurrence})
+	}
+	r.Gaps = gaps[max(len(gaps)-maxGaps, 0):]
 
 	if r.Claim.IsOpen() {
 		first = r.Claim.Occurrence

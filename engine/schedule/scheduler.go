@@ -111,7 +111,9 @@ func (s *Scheduler) round() env.Instant {
 		stored := state.Runs(e.topic.Name)
 		runs := stored
 		follow(&runs, e.topic, now.Unix())
-		if _, isDue := due(&runs, e.cron, now.Unix()); isDue || runs.Claim.IsOpen() || runs != stored {
+		_, isDue := due(&runs, e.cron, now.Unix())
+		startMoved := runs.Start != e.topic.ScheduledAt && runs.Start != stored.Start
+		if isDue || startMoved || stored.Claim.IsOpen() {
 			s.start(e, now)
 		}
 	}

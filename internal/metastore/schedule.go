@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"reflect"
 	"unicode/utf8"
 
 	"narad/internal/base"
@@ -79,14 +80,19 @@ type Runs struct {
 	Start int64 `json:"start,omitempty"`
 	// Through is the latest occurrence that has ever been claimed.
 	Through int64 `json:"through,omitempty"`
-	// The occurrences between GapStart and GapEnd, both excluded, are the last that were skipped.
-	GapStart int64 `json:"gap_start,omitempty"`
-	GapEnd   int64 `json:"gap_end,omitempty"`
+	// Gaps has the latest stretches before Through that were skipped, in order. States share it.
+	Gaps []Gap `json:"gaps,omitempty"`
 	// MissedAt is when an occurrence was last given up.
 	MissedAt int64 `json:"missed_at,omitempty"`
 	// Last is the occurrence whose message was last stored.
 	Last  int64 `json:"last,omitempty"`
 	Claim Claim `json:"claim,omitzero"`
+}
+
+// Gap stands for the occurrences between two times, both excluded.
+type Gap struct {
+	Start int64 `json:"start"`
+	End   int64 `json:"end"`
 }
 
 // Claim is an occurrence whose message may or may not be stored yet. It fixes all that makes a
@@ -145,7 +151,7 @@ func EditRuns(edits []RunsEdit) Plan {
 				continue
 			}
 			runs := e.Runs
-			if edit.Edit(&e.Topic, &runs); runs != e.Runs {
+			if edit.Edit(&e.Topic, &runs); !reflect.DeepEqual(runs, e.Runs) {
 				c.Op, c.Runs = opSetRuns, append(c.Runs, runsStep{edit.Topic, runs})
 			}
 		}

@@ -134,6 +134,9 @@ topics:
     key-concurrency: 2
     key-rate: 60/m
     weights: {critical: 20}
+    schedule: 0 0 29 2 *
+    time-zone: Europe/Berlin
+    schedule-payload: {day: 29}
 `
 
 // LIM-08: the result names what a limit has turned on, because that cannot be undone.
@@ -184,6 +187,8 @@ func TestApply(t *testing.T) {
 	imports, _ := r.store.Get("imports")
 	require.EqualValues(t, 2, imports.KeyConcurrency)
 	require.True(t, imports.KeyRate.IsSet())
+	require.Equal(t, []string{"0 0 29 2 *", "Europe/Berlin", `{"day":29}`},
+		[]string{imports.Schedule, imports.TimeZone, imports.SchedulePayload})
 	accounts, _ := r.store.Get("accounts")
 	require.True(t, accounts.Ordered)
 	orders, _ := r.store.Get("orders")

@@ -327,11 +327,7 @@ func (c *checker) checkMissed(t *topic, v *term, calm spans) {
 		p.End = min(owed, t.drained)
 		m := &message{name: p.ID, produces: []*Call{p}, sent: due}
 		r := ruling{due, &Waiver{Row: rowOutage}}
-		switch {
-		case owed == Never:
-		case c.skipsAgain(t, v, i, owed):
-			r.waiver.Row = rowSecondSkip
-		default:
+		if owed != Never {
 			r = c.mayBeLost(t, m, p)
 		}
 		claim := c.lossClaim(t, m, p)
@@ -341,24 +337,6 @@ func (c *checker) checkMissed(t *topic, v *term, calm spans) {
 				"was never delivered, although it was due for %v without a fault", runsWithin)
 		}
 	}
-}
-
-// skipsAgain reports whether, by the given time, the clocks have jumped over v's ith occurrence to
-// a later one, and have then passed another that has not run, or gone back to one between the two.
-func (c *checker) skipsAgain(t *topic, v *term, i int, by time.Duration) bool {
-	hasLanded := false
-	for i++; i+1 < len(v.occurrences) && reached(c.clocks, v.occurrences[i+1]) <= by; i++ {
-		hasRun := func(r scheduledRun) bool {
-			return r.occurrence == v.occurrences[i] && r.first.End <= by
-		}
-		wasLatest := c.wasLatest(v, i, by)
-		wasJumped := reached(c.clocks, v.occurrences[i]) == reached(c.clocks, v.occurrences[i+1])
-		if hasLanded && !slices.ContainsFunc(t.ran, hasRun) || wasJumped && wasLatest {
-			return true
-		}
-		hasLanded = hasLanded || wasLatest
-	}
-	return false
 }
 
 // owedBy returns when v's ith occurrence must have been claimed, or Never.

@@ -111,8 +111,8 @@ func TestOnlyTheLatestOccurrenceIsCaughtUp(t *testing.T) {
 	const ahead, back = "10 clock by=600 node=n1; 11 ran 10; 30 ran 11; ", "200 clock by=-600 node=n1; 260 drained"
 	judgeSchedules(t, 1, 1,
 		situation{"SCH-01", ahead + "90 ran 12; 150 ran 13; " + back},
-		situation{"", ahead + "80 outage until=160; 161 ran 13; " + back},
-		situation{"", ahead + "40 clock by=-300 node=n1; 41 ran 6; 50 clock by=-300 node=n1; 110 drained"})
+		situation{"SCH-01", ahead + "80 outage until=160; 161 ran 13; " + back},
+		situation{"SCH-01", ahead + "40 clock by=-300 node=n1; 41 ran 6; 50 clock by=-300 node=n1; 110 drained"})
 }
 
 // SCH-03

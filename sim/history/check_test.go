@@ -481,7 +481,6 @@ func TestWaiversQuoteTheGuarantees(t *testing.T) {
 	require.Contains(t, text, rowCursor.Quote)
 	require.Contains(t, text, rowTrouble.Quote)
 	require.Contains(t, text, rowOutage.Quote)
-	require.Contains(t, text, rowSecondSkip.Quote)
 }
 
 func TestLateExpiryIsBounded(t *testing.T) {

@@ -100,17 +100,11 @@ var rowTrouble = Row{
 	"Absent faults, a waiting consumer gets any message that the limits allow",
 }
 
-// The exceptions for schedules.
-var (
-	rowOutage = Row{
-		"an outage, or a jump of the clocks",
-		"Afterwards only the latest occurrence is produced.",
-	}
-	rowSecondSkip = Row{
-		"a clock was set back over two skips",
-		"Narad remembers only the last stretch of skipped occurrences.",
-	}
-)
+// rowOutage is the exception for schedules.
+var rowOutage = Row{
+	"an outage, or a jump of the clocks",
+	"Afterwards only the latest occurrence is produced.",
+}
 
 // The times in those rows.
 const (
