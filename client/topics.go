@@ -57,8 +57,9 @@ type Scheduling struct {
 type Runs struct {
 	LastRun time.Time `json:"last_run,omitzero"` // the occurrence that was last produced
 	NextRun time.Time `json:"next_run,omitzero"` // in the past while the schedule is overdue
-	// MissedAt is when an occurrence was last given up, because a later one was due.
-	MissedAt time.Time `json:"missed_at,omitzero"`
+	// The occurrences from FirstMissed to LastMissed are the latest that an outage has skipped.
+	FirstMissed time.Time `json:"first_missed_run,omitzero"`
+	LastMissed  time.Time `json:"last_missed_run,omitzero"`
 }
 
 // Limits decide when a due message may be leased. They hold for all consumers together. All fields

@@ -1564,7 +1564,8 @@ components:
             waiting_consumers: {type: integer, description: "Consumes that are waiting for a message."}
             last_run: {type: string, format: date-time, description: "The occurrence of the schedule that was last produced, in the schedule's zone."}
             next_run: {type: string, format: date-time, description: "The next occurrence. It is in the past while the schedule is overdue."}
-            missed_at: {type: string, format: date-time, description: "When an occurrence was last given up, because a later one was due."}
+            first_missed_run: {type: string, format: date-time, description: "The first of the occurrences that the latest outage has skipped."}
+            last_missed_run: {type: string, format: date-time, description: "The last of those."}
             delayed_messages: {type: integer, format: int64}
             retrying_messages: {type: integer, format: int64}
             dying_messages: {type: integer, format: int64}

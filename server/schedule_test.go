@@ -76,6 +76,6 @@ func TestScheduleInACluster(t *testing.T) {
 		require.Contains(t, sendTo(t, rest[0], "GET /t", "", 200), "overdue")
 		first.Start()
 		requireRun(rest[0], "14")
-		require.Contains(t, sendTo(t, rest[0], "GET /t", "", 200), "its schedule missed runs")
+		require.Contains(t, sendTo(t, rest[0], "GET /t", "", 200), "missed the run of 2026-01-01T00:12:00Z")
 	})
 }

@@ -363,6 +363,10 @@ func (j *judge) runs(v *Verdict) {
 		v.add(MissedRun, false, "its schedule has run %s ahead of the clock", spanText(s.Last.Sub(s.At))).
 			Remedy = "check the nodes' clocks; to start afresh, remove the schedule and set it again"
 	case !s.MissedAt.IsZero() && (s.At.Sub(s.MissedAt) < missedFor || !s.Last.After(s.MissedAt)):
-		v.add(MissedRun, false, "its schedule missed runs before %s", s.MissedAt.Format(time.RFC3339))
+		runs := "run of " + s.FirstMissed.Format(time.RFC3339)
+		if s.LastMissed.After(s.FirstMissed) {
+			runs = "runs from " + s.FirstMissed.Format(time.RFC3339) + " to " + s.LastMissed.Format(time.RFC3339)
+		}
+		v.add(MissedRun, false, "its schedule missed the %s", runs).Remedy = "produce by hand what is still needed"
 	}
 }

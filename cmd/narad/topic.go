@@ -106,9 +106,10 @@ A missing --dead-letter topic is created.`,
 func isTracked(spec client.TopicSpec, plain, namesExpire bool) (bool, error) {
 	limits := limitsIn(client.Topic{Limits: spec.Limits})
 	needsTracking := namesExpire || !reflect.ValueOf(spec.Retry).IsZero() ||
-		spec.Fair || limits.NeedsFair() || limits.Concurrency != 0 || limits.Rate.IsSet()
+		spec.Schedule != "" || spec.Fair || limits.NeedsFair() || limits.Concurrency != 0 || limits.Rate.IsSet()
 	if plain && needsTracking {
-		return false, usagef("a plain topic cannot be tracked or ordered, or have --expire, retry settings or limits")
+		return false, usagef("a plain topic cannot be tracked or ordered, or have --expire, retry settings, " +
+			"limits or a schedule")
 	}
 	return needsTracking || !plain && spec.MaxAckedAhead == 0, nil
 }
@@ -143,8 +144,8 @@ timeout of a plain topic cannot be changed. A shorter retention or --expire need
 would delete open messages. A missing --dead-letter topic is created, and none also removes
 --max-deliveries.
 
-A retry setting, a concurrency, a rate or fairness makes a plain topic tracked, and either
-concurrency turns on --durable-leases. Neither can be undone.`,
+A retry setting, a concurrency, a rate, fairness or a schedule makes a plain topic tracked, and
+either concurrency turns on --durable-leases. Neither can be undone.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			patch, err := a.topicPatch(cmd.Flags(), schema, base)
@@ -162,7 +163,8 @@ concurrency turns on --durable-leases. Neither can be undone.`,
 			var now client.Topic
 			hasLimits := !reflect.ValueOf(patch.LimitsPatch).IsZero()
 			deadLetter := orZero(patch.DeadLetterTopic)
-			if deadLetter != "" || hasLimits {
+			mayImply := hasLimits || patch.Schedule != nil
+			if deadLetter != "" || mayImply {
 				now, _ = c.Topic(cmd.Context(), names[0]) // the edit reports any problem
 			}
 			target := deadLetterSpec(deadLetter, now.Replicas, now.Retry)
@@ -170,8 +172,10 @@ concurrency turns on --durable-leases. Neither can be undone.`,
 			if err != nil {
 				return err
 			}
-			if hasLimits {
+			if mayImply {
 				a.noteImplied(now, changed, cmd.Flags())
+			}
+			if hasLimits {
 				a.warnOfLimits(cmd.Context(), c, changed.Name)
 			}
 			if patch.MaxSizeBytes != nil || patch.DeleteAcked != nil {
@@ -333,7 +337,7 @@ func (a *app) printTopic(t client.Topic) error {
 }
 
 func addScheduleRows(w table, t client.Topic) {
-	if t.Schedule == "" {
+	if t.Scheduling == (client.Scheduling{}) {
 		return
 	}
 	timeText := func(at time.Time) string {
@@ -345,8 +349,11 @@ func addScheduleRows(w table, t client.Topic) {
 	payloadText := func(text string) string {
 		return printable(fmt.Sprintf("%.200s", strings.Join(strings.Fields(text), " ")))
 	}
-	w.row("schedule", strings.Join(strings.Fields(t.Schedule), " ")+" in "+cmp.Or(t.TimeZone, "UTC"))
+	w.row("schedule", cmp.Or(strings.Join(strings.Fields(t.Schedule), " "), terms.None)+" in "+cmp.Or(t.TimeZone, "UTC"))
 	w.row("payload", payloadText(cmp.Or(t.SchedulePayload, metastore.DefaultSchedulePayload)))
+	if t.Schedule == "" {
+		return
+	}
 	w.row("last run", timeText(t.LastRun))
 	w.row("next run", timeText(t.NextRun))
 }

@@ -2,10 +2,13 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
+	"strings"
 
 	"github.com/spf13/pflag"
 
 	"narad/internal/metastore"
+	"narad/internal/textfile"
 	"narad/server/declare/terms"
 )
 
@@ -15,6 +18,9 @@ var unitNames = map[metastore.Unit]string{
 	metastore.UnitTopic: "topic", metastore.UnitRate: "rate", metastore.UnitDelays: "durations",
 	metastore.UnitWeights: "weights", metastore.UnitText: "text",
 }
+
+// payloadSetting names the setting whose flag also takes @FILE.
+const payloadSetting = "schedule_payload"
 
 // textFlag is a [pflag.Value] that keeps its text for later.
 type textFlag struct{ text, unit string }
@@ -39,6 +45,8 @@ func addSettingFlags(f *pflag.FlagSet, isNew bool) {
 			help := s.Help
 			if s.DefaultText == "" {
 				help += ", or none"
+			} else if s.Name == payloadSetting {
+				help += ", or @FILE"
 			}
 			f.Var(&textFlag{unit: unitNames[s.Unit]}, s.Flag, help)
 			if isNew && s.DefaultText != "" {
@@ -59,7 +67,15 @@ func readSettingFlags(f *pflag.FlagSet, request any) (err error) {
 	values := metastore.Values{}
 	for _, s := range metastore.Settings {
 		if f.Changed(s.Flag) {
-			if values[s.Name], err = terms.Parse(&s, f.Lookup(s.Flag).Value.String()); err != nil {
+			text := f.Lookup(s.Flag).Value.String()
+			if name, isFile := strings.CutPrefix(text, "@"); isFile && s.Name == payloadSetting {
+				content, err := textfile.ReadFile(name, maxDocument)
+				if err != nil {
+					return fmt.Errorf("cannot read --%s: %w", s.Flag, err)
+				}
+				text = string(content)
+			}
+			if values[s.Name], err = terms.Parse(&s, text); err != nil {
 				return usagef("--%v", err)
 			}
 		}

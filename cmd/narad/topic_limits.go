@@ -128,8 +128,12 @@ func (a *app) noteImplied(before, after client.Topic, f *pflag.FlagSet) {
 		flags = append(flags, "--durable-leases")
 	}
 	if before.Name != "" && len(flags) > 0 {
-		a.note("turned on %s for %s, as its limits need; that cannot be undone",
-			strings.Join(flags, " and "), after.Name)
+		cause := "limits need"
+		if after.Schedule != before.Schedule && !after.DurableLeases {
+			cause = "schedule needs"
+		}
+		a.note("turned on %s for %s, as its %s; that cannot be undone",
+			strings.Join(flags, " and "), after.Name, cause)
 	}
 }
 

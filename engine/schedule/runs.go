@@ -66,7 +66,8 @@ func open(r *metastore.Runs, c cron.Schedule, now int64, claim metastore.Claim) 
 		first = r.Claim.Occurrence
 	}
 	if first != claim.Occurrence {
-		missed, r.MissedAt = first, now
+		last, _ := c.Latest(first, claim.Occurrence-1)
+		missed, r.MissedAt, r.FirstMissed, r.LastMissed = first, now, first, last
 	}
 	r.Claim = claim
 	return missed
@@ -81,8 +82,11 @@ type Status struct {
 	// Next is the first occurrence that has neither run nor been given up. It is in the past while
 	// the schedule is overdue.
 	Next time.Time `json:"next_run,omitzero"`
-	// MissedAt is when an occurrence was last given up, because a later one was due.
-	MissedAt time.Time `json:"missed_at,omitzero"`
+	// The occurrences from FirstMissed to LastMissed are the latest that were given up. That
+	// happened at MissedAt, because a later one was due.
+	FirstMissed time.Time `json:"first_missed_run,omitzero"`
+	LastMissed  time.Time `json:"last_missed_run,omitzero"`
+	MissedAt    time.Time `json:"-"`
 	// At is the time for which all this holds.
 	At time.Time `json:"-"`
 }
@@ -111,5 +115,8 @@ func StatusOf(s *metastore.State, topic string, now time.Time) Status {
 		after, _ := pending(&r, c, now.Unix())
 		next = c.Next(after)
 	}
-	return Status{Last: local(r.Last), Next: local(next), MissedAt: local(r.MissedAt), At: now}
+	return Status{
+		Last: local(r.Last), Next: local(next), At: now,
+		FirstMissed: local(r.FirstMissed), LastMissed: local(r.LastMissed), MissedAt: local(r.MissedAt),
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -44,6 +45,9 @@ func Parse(expression, zone string) (s Schedule, err error) {
 		return s, fmt.Errorf("%s; the time zone is a setting of its own", want)
 	}
 	parsed, err := parser.Parse(strings.TrimSpace(expression))
+	if word, ok := errors.AsType[*strconv.NumError](err); ok {
+		return s, fmt.Errorf("%s: %.20q is no number, or name of three letters", want, word.Num)
+	}
 	if err != nil {
 		return s, fmt.Errorf("%s: %w", want, err)
 	}

@@ -107,6 +107,7 @@ func TestParseNamesTheFault(t *testing.T) {
 		"30 2 * *":                  "5 fields",
 		"0 30 2 * * *":              "5 fields",
 		"61 * * * *":                "61",
+		"0 9 * * monday":            `"monday" is no number, or name of three letters`,
 		"0 0 30 2 *":                "does not exist",
 		"@every 5m":                 "must have minute",
 		"@reboot":                   "@reboot",

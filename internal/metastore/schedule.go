@@ -82,8 +82,10 @@ type Runs struct {
 	Through int64 `json:"through,omitempty"`
 	// Gaps has the latest stretches before Through that were skipped, in order. States share it.
 	Gaps []Gap `json:"gaps,omitempty"`
-	// MissedAt is when an occurrence was last given up.
-	MissedAt int64 `json:"missed_at,omitempty"`
+	// At MissedAt, the occurrences from FirstMissed to LastMissed were given up.
+	MissedAt    int64 `json:"missed_at,omitempty"`
+	FirstMissed int64 `json:"first_missed,omitempty"`
+	LastMissed  int64 `json:"last_missed,omitempty"`
 	// Last is the occurrence whose message was last stored.
 	Last  int64 `json:"last,omitempty"`
 	Claim Claim `json:"claim,omitzero"`

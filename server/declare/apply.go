@@ -9,6 +9,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/server/broker"
 	"narad/server/broker/auth"
 	"narad/server/declare/terms"
@@ -268,7 +269,7 @@ func (d *declaration) explain(c *broker.Call, err error) error {
 		e = d.missingLink(keyDeadLetter)
 	case cause.Code == broker.CodeTopicNotFound && d.find(keyParent).line > 0:
 		e = d.missingLink(keyParent)
-	case cause.Code == broker.CodeSchemaRejected:
+	case cause.Code == broker.CodeSchemaRejected && phrase.Split(cause.Text, err) == nil:
 		e = d.errorAt(d.find(keySchema).line, "%s", cause.Text)
 	default:
 		e = d.blame(cause.Text, err)

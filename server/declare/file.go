@@ -194,7 +194,7 @@ func (d *declaration) validate(maxPartitions int) error {
 			"partitions must be 1 to %d, and at least %d in a plain topic", maxPartitions, broker.MinPlainPartitions)
 	case d.asksForPlain() && d.needsTracking():
 		return d.errorAt(d.find(keyTracked).line,
-			"a plain topic cannot be ordered, or have expire, retry settings or limits")
+			"a plain topic cannot be ordered, or have expire, retry settings, limits or a schedule")
 	case r.delayMs > metastore.MaxDelayMs:
 		return d.errorAt(d.find(keyDelay).line, "delay must be at most %s", terms.Millis(metastore.MaxDelayMs))
 	case r.delayMs > 0 && r.parent == "":

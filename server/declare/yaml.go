@@ -92,12 +92,12 @@ func readYAML(text []byte) (root *yaml.Node, expanded int, err error) {
 	if err := d.Decode(&first); errors.Is(err, io.EOF) {
 		return nil, 0, nil
 	} else if err != nil {
-		return nil, 0, syntaxError(err)
+		return nil, 0, syntaxError(text, err)
 	}
 	if err := d.Decode(&second); err == nil {
 		return nil, 0, errorAt(second.Line, "the file must have only one document")
 	} else if !errors.Is(err, io.EOF) {
-		return nil, 0, syntaxError(err)
+		return nil, 0, syntaxError(text, err)
 	}
 
 	root = first.Content[0]
@@ -108,9 +108,12 @@ func readYAML(text []byte) (root *yaml.Node, expanded int, err error) {
 
 func isForbidden(r rune) bool { return r < ' ' && r != '\t' && r != '\n' && r != '\r' }
 
+// bareSchedule matches a cron expression that begins with a character of YAML's own.
+var bareSchedule = regexp.MustCompile(`schedule: +[*@]`)
+
 // syntaxError converts an error of the parser. A missing bracket or quote is noticed only later, so
 // it also says where the unfinished value began.
-func syntaxError(err error) error {
+func syntaxError(file []byte, err error) error {
 	e, ok := errors.AsType[*yaml.LoadError](err)
 	if !ok {
 		return errorAt(1, "invalid YAML: %v", err)
@@ -118,6 +121,9 @@ func syntaxError(err error) error {
 	text := e.Message
 	if began := e.ContextMark.Line; began > 0 && began != e.Mark.Line {
 		text += fmt.Sprintf(" %s that begins on line %d", e.ContextMsg, began)
+	}
+	if at := bareSchedule.FindIndex(file); at != nil && 1+bytes.Count(file[:at[0]], []byte("\n")) == e.Mark.Line {
+		text += "; put the schedule in quotes"
 	}
 	return errorAt(max(e.Mark.Line, 1), "invalid YAML: %s", text)
 }
