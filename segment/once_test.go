@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
 
 	"narad/env"
 	"narad/internal/record"
@@ -84,5 +85,60 @@ func TestCommitOnceStoresNothing(t *testing.T) {
 		require.NoError(t, l.Close())
 		_, err = l.Find([]Record{placed(1, 1)})
 		require.ErrorIs(t, err, ErrClosed)
+	})
+}
+
+// After a crash, a log gets its own records again, and is asked about those of other partitions,
+// whose replays are ahead or behind. That takes a few searches of the log, not one for each call.
+func TestReplayIsNotSearchedAgainAndAgain(t *testing.T) {
+	const records = 100
+	for _, lead := range []int{-40, 40} {
+		dir, h := memDir(t)
+		o := Options{SegmentBytes: 1, Cache: NewCacheShare(1)}
+		l := open(t, dir, o)
+		for i := range records {
+			commit(t, l, int64(i), placed(1, uint64(100+2*i)))
+		}
+		l = reopen(t, l, dir, o)
+		h.reset()
+		for i := range records {
+			had, err := l.Find([]Record{placed(1, uint64(101+2*i+lead))})
+			require.NoError(t, err)
+			require.Empty(t, had)
+			r, err := l.CommitOnce([]Record{placed(1, uint64(100+2*i))}, nil)
+			require.NoError(t, err)
+			require.Len(t, r.Had, 1)
+		}
+		require.Less(t, h.count("open"), 10*records)
+	}
+}
+
+// a search and a commit, in any order, see exactly what was committed before.
+func TestFindAndCommitInAnyOrder(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		dir, _ := memDir(t)
+		l := open(t, dir, Options{})
+		stored := map[uint64]bool{}
+		for range 40 {
+			var recs []Record
+			want := 0
+			seqs := rapid.SliceOfNDistinct(rapid.Uint64Range(1, 30), 1, 3, rapid.ID).Draw(rt, "seqs")
+			for _, seq := range seqs {
+				if recs = append(recs, placed(1, seq)); stored[seq] {
+					want++
+				}
+			}
+			had, err := l.Find(recs)
+			require.NoError(rt, err)
+			require.Len(rt, had, want)
+			if rapid.Bool().Draw(rt, "commit") {
+				r, err := l.CommitOnce(recs, nil)
+				require.NoError(rt, err)
+				require.Len(rt, r.Had, want)
+				for _, seq := range seqs {
+					stored[seq] = true
+				}
+			}
+		}
 	})
 }
