@@ -268,13 +268,14 @@ func (c *checker) appendSteps(steps []*step, l *lease) []*step {
 		steps = append(steps, st)
 	}
 
-	// Any call may have cut the lease short, and so may one with the receipt of another.
+	// Any call may have cut the lease short, and so may one with the receipt of another. That can
+	// even end a lease that is still on its way to its consumer, and hide the message instead.
 	for _, other := range l.copy.leases {
 		for _, call := range other.calls {
 			applies := other == l || call.usesReceipt() && call.latestEffect() >= l.granted
 			switch {
 			case !applies || call.Outcome == Gone:
-			case call.endsLease():
+			case call.endsLease() || other != l && call.Start <= d.End:
 				l.liveUntil = min(l.liveUntil, call.Start)
 			case call.Visibility > 0:
 				l.liveUntil = min(l.liveUntil, call.Start+call.Visibility-drift(call.Visibility))

@@ -354,6 +354,10 @@ func TestLimits(t *testing.T) {
 		situation{"", three + "2 deliver b; 31 deliver c"},
 		situation{"LIM-01", three + "2 deliver b; 4 deliver c"},
 		situation{"LIM-01", three + "2 deliver b; 3 crash; 4 deliver c"})
+	const again, stale = three + "2 nack a; 3 deliver a until=4; ", " change-visibility a lease=1 for=9; "
+	oneNode(t, limited(DurableLeases, Limits{Concurrency: 1}),
+		situation{"", again + "3.5" + stale + "6 deliver b"},
+		situation{"LIM-01", again + "4.5" + stale + "6 deliver b"})
 	oneNode(t, limited(Tracked, Limits{KeyConcurrency: 1}),
 		situation{"", three + "2 deliver c"},
 		situation{"", three + "1.5 crash; 2 deliver b"},
