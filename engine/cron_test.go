@@ -123,6 +123,18 @@ func TestScheduleOutlivesAnOutageUnderAWrongDate(t *testing.T) {
 	})
 }
 
+// SCH-01: the probe of the partition outlasts the occurrence for which it was made.
+func TestStaleRunIsNotClaimed(t *testing.T) {
+	inHours(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(everyTenMinutes)
+		l.sleep(9*time.Minute + 59*time.Second)
+		l.m.HangDisk(15 * time.Minute)
+		l.sleep(16 * time.Minute)
+		require.Equal(t, []string{"1 00:20"}, l.runs())
+	})
+}
+
 func TestScheduleFollowsItsTopic(t *testing.T) {
 	inHours(t, func(l *lab) {
 		l.mustBoot()

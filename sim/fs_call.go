@@ -215,7 +215,11 @@ func (a *fsAccess) latency() int64 {
 		d += int64(l.Stall.at(part(a.choice, partStallTime)))
 		a.p.machine.slowUntil = max(a.p.machine.slowUntil, a.p.w.now+d)
 	}
-	return d + a.extra + max(a.p.machine.hungUntil-a.p.w.now, 0)
+	hung := max(a.p.machine.hungUntil-a.p.w.now, 0)
+	if hung > 0 && a.p.machine.OnHungCall != nil {
+		a.p.machine.OnHungCall()
+	}
+	return d + a.extra + hung
 }
 
 // transferred counts the bytes of a read or a write.

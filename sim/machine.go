@@ -57,6 +57,9 @@ func DefaultLatency() Latency {
 // Machine is a simulated host with clocks, a disk, a network name and at most one live process.
 // Create one with [World.Machine].
 type Machine struct {
+	// OnHungCall, if set, is called as a file call meets a hung disk. It must not block.
+	OnHungCall func()
+
 	// OnCrash, if set, is called after every crash. It must not park.
 	OnCrash func(CrashKind, disk.Report)
 	// OnRemove, if set, is called at the instant a process on this machine removes a file or

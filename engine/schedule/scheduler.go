@@ -61,6 +61,14 @@ type entry struct {
 	err   error // this node's zone data lacks the zone
 }
 
+// reading is the time for which a run was started. The run may wait for long, or its node freeze,
+// and an old time must not pass for that of clocks that have been set back.
+type reading struct {
+	time.Time
+	at      env.Instant // when it was taken
+	through int64       // the topic's [metastore.Runs.Through] before that
+}
+
 // New returns a scheduler that does nothing until [Scheduler.Wake].
 func New(e *env.Env, meta metastore.Store, host Host) *Scheduler {
 	return &Scheduler{
@@ -114,7 +122,7 @@ func (s *Scheduler) round() env.Instant {
 		_, isDue := due(&runs, e.cron, now.Unix())
 		startMoved := runs.Start != e.topic.ScheduledAt && runs.Start != stored.Start
 		if isDue || startMoved || stored.Claim.IsOpen() {
-			s.start(e, now)
+			s.start(e, reading{now, readAt, stored.Through})
 		}
 	}
 	// Every occurrence is at a whole minute.
@@ -154,7 +162,7 @@ func (s *Scheduler) isScheduled(topic string) bool {
 }
 
 // start begins a topic's run, unless one is in progress.
-func (s *Scheduler) start(e *entry, now time.Time) {
+func (s *Scheduler) start(e *entry, now reading) {
 	name := e.topic.Name
 	s.mu.Lock()
 	busy := s.running[name]
@@ -177,7 +185,7 @@ func (s *Scheduler) start(e *entry, now time.Time) {
 }
 
 // run takes the steps of a run, and returns the occurrence that it has worked on, if any.
-func (s *Scheduler) run(e *entry, now time.Time) (occurrence int64, err error) {
+func (s *Scheduler) run(e *entry, now reading) (occurrence int64, err error) {
 	name := e.topic.Name
 	runs := s.meta.State().Runs(name)
 	follow(&runs, e.topic, now.Unix())
@@ -190,7 +198,7 @@ func (s *Scheduler) run(e *entry, now time.Time) (occurrence int64, err error) {
 		}
 	}
 
-	claim, err := s.claim(e, now.Unix(), wanted)
+	claim, err := s.claim(e, now, wanted)
 	if err != nil || !claim.IsOpen() {
 		return wanted.Occurrence, err
 	}
@@ -209,16 +217,17 @@ func (s *Scheduler) run(e *entry, now time.Time) (occurrence int64, err error) {
 
 // claim opens the wanted claim if its occurrence is still due, and returns the claim that is open
 // then. Even without a change, the proposal confirms that this is not one that was closed long ago.
-func (s *Scheduler) claim(e *entry, now int64, wanted metastore.Claim) (claim metastore.Claim, err error) {
+func (s *Scheduler) claim(e *entry, now reading, wanted metastore.Claim) (claim metastore.Claim, err error) {
 	var missed int64
 	err = s.records.edit(e.topic.Name, func(t *metastore.Topic, r *metastore.Runs) {
 		claim, missed = metastore.Claim{}, 0
-		if t.ID != e.topic.ID || t.Scheduling != e.topic.Scheduling {
-			return // the next round has the new settings
+		if t.ID != e.topic.ID || t.Scheduling != e.topic.Scheduling || r.Through != now.through {
+			return // the next round has the new state
 		}
-		follow(r, t, now)
-		if occurrence, isDue := due(r, e.cron, now); isDue && occurrence == wanted.Occurrence {
-			missed = open(r, e.cron, now, wanted)
+		follow(r, t, now.Unix())
+		later := now.Add(s.env.Now().Sub(now.at)).Unix()
+		if occurrence, isDue := due(r, e.cron, later); isDue && occurrence == wanted.Occurrence {
+			missed = open(r, e.cron, now.Unix(), wanted)
 		}
 		claim = r.Claim
 	})

@@ -346,7 +346,7 @@ func (c *checker) owedBy(t *topic, v *term, i int, calm spans) time.Duration {
 	for _, e := range c.clocks {
 		due := span{latest(v.occurrences[i], e.slowest()), earliest(until, e.trusted()[0])}
 		// It may have been claimed for the only copy of a partition that has then gone down.
-		isStranded := e.down > 0 && due.from < e.from+recovery &&
+		isStranded := e.down > 0 && earliest(v.occurrences[i], e.trusted()[0]) <= e.from &&
 			!t.termsDuring(e.from, e.to).replicated
 		due = due.within(e.span).within(v.certain)
 		for k := 0; !isStranded && !due.isEmpty() && k < len(calm); k++ {

@@ -28,7 +28,7 @@ type membership struct {
 	// adopted holds, by topic, the last time at which this node learned that it owns a partition of
 	// a topic that had no live owner before.
 	adopted    map[string]env.Instant
-	hungSince  env.Instant // Forever unless its disk is hung
+	hungSince  env.Instant // when a call met its hung disk, or Forever
 	diskFaults int         // those in progress
 	gone       bool        // it will never run again
 	// rolledBack is set when its replica of the metadata goes back in time while it is leaving.

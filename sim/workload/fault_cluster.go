@@ -272,7 +272,7 @@ func (f *clusterRun) fillDisk(n *node, d time.Duration) {
 
 // hangDisk blocks every file operation for d, unless the disk hangs already.
 func (f *clusterRun) hangDisk(n *node, d time.Duration) {
-	if n.hungSince == env.Forever {
+	if n.hungSince == env.Forever && n.m.DiskStalledUntil() <= n.run.w.Now() {
 		defer n.hangDisk(d)()
 		f.e.Sleep(d + hangRecovery)
 	}

@@ -6,7 +6,6 @@ import (
 	"narad/env"
 	"narad/sim"
 	"narad/sim/check"
-	"narad/sim/history"
 )
 
 // This file has what each fault does to a machine, and what the nodes' checkers are told about it.
@@ -68,15 +67,12 @@ const hangRecovery = time.Second
 // once hangRecovery has passed too.
 func (n *node) hangDisk(d time.Duration) (end func()) {
 	now := n.run.e.Now()
-	n.hungSince = min(n.hungSince, now)
+	// Like the daemon's watchdog, a member's notices only a call that hangs.
+	n.m.OnHungCall = func() { n.hungSince = min(n.hungSince, n.run.w.Now()) }
 	n.check.Paused(now.Add(d + hangRecovery)) // tasks that need the disk are in effect paused
 	endTrouble := n.noteDiskTrouble(check.DiskHung)
 	n.m.HangDisk(d)
 	return func() {
-		// The kernel reports only calls that hang. A member's watchdog needs none to refuse work.
-		if h, from := n.history, now.Sub(0)+stallTimeout; n.run.cluster != nil && from < h.now() {
-			h.Faults[h.add(history.Outage, n.name, 0, noPartitions)].Start = from
-		}
 		n.hungSince = env.Forever
 		endTrouble()
 	}

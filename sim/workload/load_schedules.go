@@ -233,9 +233,9 @@ func (s *scheduledRun) consumed(q *consumeCall) {
 func (s *scheduledRun) event(at *node, v engine.Event) {
 	switch v := v.(type) {
 	case event.RunFailed:
-		if errors.Is(v.Err, metastore.ErrFailed) { // which lasts until an operator restarts the node
+		// A failed disk call stops the metastore until an operator restarts the node.
+		if errors.Is(v.Err, metastore.ErrFailed) && at.failedChange(v.Err) == changeInDoubt {
 			at.beginFault(openFault{what: metadataFailed}, history.Outage, noPartitions)
-			at.failedChange(v.Err)
 		}
 	case event.RunsMissed:
 		if s.nodes[0].wasDown(v.First.Sub(s.recorders[0].Epoch), s.recorders[0].now()) {
