@@ -20,11 +20,6 @@ const maxSteps, maxBurstSteps = 100_000_000, 500_000
 // which would take minutes to reach maxSteps.
 const runaway = 10
 
-// fullBatchTime is the least time for which a produce of a full batch raises the budgets. With
-// small size limits, such a batch takes seconds to store and copy, and a node that joins meanwhile
-// copies it again.
-const fullBatchTime = 20 * time.Second
-
 // budget is a token bucket. It fills with time and with the work that clients ask for.
 type budget struct {
 	name string
@@ -52,8 +47,7 @@ type spending struct {
 	units      int
 	calls      int        // by clients, whether or not they reached a node
 	used, debt [2]float64 // by index in rateBudgets
-	// owesForBatch is set while much of the work that a full batch has caused is still unpaid.
-	owesForBatch bool
+	drawn      [2]float64 // from the credit for full batches
 }
 
 // checkRates charges the rate budgets for what was used since the last check, at most once a
@@ -73,29 +67,24 @@ func (r *run) checkRates() {
 	if width > 3 && r.plan.Topics[0].Replicas <= 1 {
 		width = 3 // there are no fills without replicas
 	}
-	batched := 0.0
-	// The extra allowance for a full batch stays until its debt is mostly paid, or the run would
-	// fail just because the allowance ended. It is a fixed amount, so endless work still exceeds
-	// it.
-	inBatch := s.owesForBatch || s.at < r.sizes.lastAt[produceBatch].Add(fullBatchTime)
-	if inBatch {
-		batched = float64(r.sizes.spent[produceBatch])
-	}
-	s.owesForBatch = false
 	for i, b := range rateBudgets {
 		used := float64(b.used(r))
 		forTime := b.perSecond * elapsed.Seconds() * float64(len(r.nodes)) * width
 		allowed := forTime + b.perUnit*float64(units-s.units)
 		s.debt[i] += used - s.used[i]
-		burst := b.burst*width + b.perUnit*batched
-		r.spend(b.name, s.debt[i], allowed+burst)
-		if s.debt[i] > runaway*(allowed+burst) {
+		burst := b.burst * width
+		// With small size limits, a full batch takes seconds to store and copy, and a fault can put
+		// that off. So its credit does not expire. It is a fixed amount, which endless work
+		// exceeds.
+		credit := max(b.perUnit*float64(r.sizes.spent[produceBatch])-s.drawn[i], 0)
+		r.spend(b.name, s.debt[i], allowed+burst+credit)
+		if s.debt[i] > runaway*(allowed+burst+credit) {
 			r.fail("INV-31", "livelock: %.0f %s in %v", s.debt[i], b.name, elapsed)
 		}
 		// An excess that is allowed is not charged again.
+		s.drawn[i] += max(s.debt[i]-allowed-burst, 0)
 		s.debt[i] = min(max(s.debt[i]-allowed, 0), burst)
 		s.used[i] = used
-		s.owesForBatch = s.owesForBatch || inBatch && s.debt[i] > b.burst/2
 	}
 	s.at = r.e.Now()
 	s.units = units

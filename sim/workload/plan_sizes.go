@@ -77,7 +77,6 @@ const limitGoal = "limit: "
 type sizes struct {
 	forced  bool // see Options.largest
 	spent   map[quantity]int
-	lastAt  map[quantity]env.Instant // when spent last grew
 	nextAt  map[quantity]env.Instant
 	reached map[string]int // by goal
 }
@@ -95,7 +94,7 @@ func (r *run) stretch(o Options) {
 	}
 	r.sizes = sizes{
 		forced: o.largest != "", spent: map[quantity]int{}, reached: map[string]int{},
-		lastAt: map[quantity]env.Instant{}, nextAt: map[quantity]env.Instant{},
+		nextAt: map[quantity]env.Instant{},
 	}
 	for _, f := range features {
 		p.note(f, f != manyChildren || p.Cluster != nil && p.service() == "")
@@ -161,7 +160,6 @@ func (r *run) sizeUpTo(q quantity, usual, most int) int {
 		n = from + r.w.Choose(min(from, most-from))
 	}
 	r.sizes.spent[q] += n
-	r.sizes.lastAt[q] = r.e.Now()
 	if n == q.limit {
 		r.sizes.reached[limitGoal+q.name]++
 	}

@@ -285,6 +285,16 @@ func (r *replicasRun) sweep() bool {
 // missing describes the first accepted message that the plan's topics still owe, or returns "".
 func (r *replicasRun) missing() string { return r.history.awaited(r.plan.Topics) }
 
+// sweepMissing is sweep and then missing. An ack that a failover refuses is not repeated, so its
+// message may have become a dead letter.
+func (r *replicasRun) sweepMissing() string {
+	r.sweep()
+	for i := 1; i < len(r.plan.Topics) && r.missing() != ""; i++ {
+		r.runningNode().newConsumer(i).sweep(0)
+	}
+	return r.missing()
+}
+
 // leader returns the node that leads a group in the highest term, or nil.
 func (f *clusterRun) leader(number int) (leader *node, status cluster.GroupStatus) {
 	for _, n := range f.present() {

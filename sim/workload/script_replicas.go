@@ -161,8 +161,7 @@ func (r *replicasRun) failLeaderDisk() {
 			}
 			accepted = true
 		}
-		r.sweep()
-		return r.missing()
+		return r.sweepMissing()
 	})
 	n.m.ClearFaults()
 	end()
@@ -329,8 +328,7 @@ func (r *replicasRun) outlastDelay() {
 	release := n.keepDown()
 	n.m.PowerLoss()
 	r.await("REP-06", "a delay has not ended", max(due.Sub(r.e.Now()), 0)+slack, func() string {
-		r.sweep()
-		return r.missing()
+		return r.sweepMissing()
 	})
 	release()
 	r.awaitComplete()
