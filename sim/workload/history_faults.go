@@ -239,7 +239,9 @@ func (n *node) recordEvent(v engine.Event) {
 		n.recordMove(v.Key)
 		n.served = slices.DeleteFunc(n.served, func(p history.Partition) bool { return p == partitionOf(v.Key) })
 	case event.OriginalUnread:
-		if h.run.plan.Stuck > 0 { // any other cause is recorded as damage
+		// A scenario can make all reads fail. Any other cause is recorded as damage.
+		readsFail := h.run.scenario != nil && n.m.LastFailure() == h.run.w.Now()
+		if h.run.plan.Stuck > 0 || readsFail {
 			h.forgetDedupWindow(v.Key.Topic)
 		}
 	case event.TopicPurged:
