@@ -239,8 +239,13 @@ func (n *node) recordEvent(v engine.Event) {
 		n.recordMove(v.Key)
 		n.served = slices.DeleteFunc(n.served, func(p history.Partition) bool { return p == partitionOf(v.Key) })
 	case event.OriginalUnread:
-		// A scenario can make all reads fail. Any other cause is recorded as damage.
-		readsFail := h.run.scenario != nil && n.m.LastFailure() == h.run.w.Now()
+		// A scenario can make reads fail for that long. Any other cause is recorded as damage.
+		hasLasted := func(f history.Fault) bool {
+			return f.Kind == history.Stall && f.Node == n.name &&
+				f.Start <= h.now()-5*time.Second && f.End >= h.now()
+		}
+		readsFail := h.run.scenario != nil && n.m.LastFailure() == h.run.w.Now() &&
+			slices.ContainsFunc(h.Faults, hasLasted)
 		if h.run.plan.Stuck > 0 || readsFail {
 			h.forgetDedupWindow(v.Key.Topic)
 		}
