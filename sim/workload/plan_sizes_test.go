@@ -67,20 +67,22 @@ func TestWorkloadsReachTheLimits(t *testing.T) {
 	}
 }
 
-// A full batch may spend its allowance after the second in which it was sent, but not much later.
-func TestAllowanceOfAFullBatchExpires(t *testing.T) {
-	for after, passes := range map[time.Duration]bool{2 * time.Second: true, 40 * time.Second: false} {
+// A full batch may spend its credit long after it was sent, but only once.
+func TestCreditOfAFullBatchIsSpentOnce(t *testing.T) {
+	for times, passes := range map[int]bool{1: true, 2: false} {
 		r := newRun(Options{Profile: OrderedProfile, Seed: 1, largest: fullBatches})
 		r.w.Go("script", func() {
 			r.e.Sleep(time.Minute)
 			require.Equal(t, produceBatch.limit, r.size(produceBatch, 1))
-			r.e.Sleep(after)
-			r.checkRates()
-			r.spending.debt[0] = 2 * rateBudgets[0].burst
-			r.e.Sleep(time.Second)
-			r.checkRates()
+			for range times {
+				r.e.Sleep(time.Minute)
+				r.checkRates()
+				r.spending.debt[0] = rateBudgets[0].perUnit * float64(produceBatch.limit)
+				r.e.Sleep(time.Second)
+				r.checkRates()
+			}
 		})
 		err := r.w.Run(time.Hour)
-		require.Equal(t, passes, err == nil, "after %v: %v", after, err)
+		require.Equal(t, passes, err == nil, "%d times: %v", times, err)
 	}
 }
