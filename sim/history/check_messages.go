@@ -140,8 +140,11 @@ func (c *checker) checkCopiesIn(t *topic, m *message) {
 	claim := last.leases[0].claim(StoredOnce, last.first())
 	claim.partition, claim.incarnation = anyPartition, m.incarnationIn(t)
 	claim.from, claim.to = m.sent, m.sent
-	if copies > allowed && inLastPartition <= allowed && id == "" { // an ID is never rerouted
+	switch {
+	case copies > allowed && inLastPartition <= allowed && id == "": // an ID is never rerouted
 		claim.clause, claim.to = OtherPartition, seen
+	case allowed < produces && copies <= produces && inLastPartition == copies:
+		claim.clause, claim.partition = RepeatedID, last.first().Partition
 	}
 	if c.violates(claim, seen, copies > allowed) {
 		c.report(claim, rule, seen, "was delivered from %d stored copies, although its produces allow %d",

@@ -474,7 +474,8 @@ func TestWaiversQuoteTheGuarantees(t *testing.T) {
 	}
 	causes := map[string]bool{}
 	h := story(t, 3, []Topic{topic, edited, dead}, lines)
-	h.Faults = append(h.Faults, Fault{Kind: CorruptState, LedgerOnly: true})
+	h.Faults = append(h.Faults, Fault{Kind: CorruptState, LedgerOnly: true},
+		Fault{Kind: Stall, Unreadable: []Partition{{"t", 0}}})
 	h.Topics = append(h.Topics, Topic{Name: "wide", Kind: Plain, AckSpan: 2 * savedAckSpan, MaxSize: 1})
 	for _, w := range Waivers(h) {
 		causes[w.Row.Cause] = true

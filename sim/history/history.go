@@ -307,6 +307,9 @@ type Fault struct {
 	Messages map[string][]string `json:"messages,omitzero"`
 	// LedgerOnly says that a CorruptState has damaged no other files than those of ledgers.
 	LedgerOnly bool `json:"ledger_only,omitempty"`
+	// Unreadable are the partitions that have failed to read a stored message for 5 s by the end of
+	// a Stall. Unlike the lists above, nil stands for none.
+	Unreadable []Partition `json:"unreadable,omitempty"`
 }
 
 // Partition names a partition of a topic.

@@ -206,7 +206,10 @@ func (v *validator) fault(f *Fault) error {
 	if f.LedgerOnly && f.Kind != CorruptState {
 		err = cmp.Or(err, errors.New(`"ledger_only" needs the kind corrupt-state`))
 	}
-	for _, p := range f.Partitions {
+	if len(f.Unreadable) > 0 && f.Kind != Stall {
+		err = cmp.Or(err, errors.New(`"unreadable" needs the kind stall`))
+	}
+	for _, p := range slices.Concat(f.Partitions, f.Unreadable) {
 		err = cmp.Or(err, v.requireTopic(p.Topic), v.requirePartition(p.Topic, p.Index))
 	}
 	for _, topic := range slices.Sorted(maps.Keys(f.Messages)) {

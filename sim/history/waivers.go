@@ -83,6 +83,7 @@ var (
 	}
 	rowCheckpoint  = Row{"a WAL's checkpoint was lost", "or has lost the checkpoint of its ingress WAL"}
 	rowCursor      = Row{"a parent or a child was damaged", "The child may get the last messages twice"}
+	rowUnreadable  = Row{"its original was unreadable", "has been unreadable for 5 s"}
 	rowRedrive     = Row{"it may have been redriven", "a message can be in both topics"}
 	rowProvisional = Row{"its topic was purged or deleted", "they go to the new one, even those already consumed"}
 )
@@ -135,6 +136,7 @@ const (
 	WholePromise   Clause = iota
 	Expiry                // of LeaseEnds: a lease that nothing else has ended expires on time
 	OtherPartition        // of StoredOnce: no second copy is in another partition than the first
+	RepeatedID            // of StoredOnce: a produce that repeats an ID is dropped
 	SizeLimit             // of WithinLimits: a full topic accepts no message
 	clauseCount
 )
@@ -284,6 +286,7 @@ func (d *deriver) forFault(f *Fault) {
 		if f.Kind != Stall || f.End-f.Start >= longStall {
 			d.losesConfirmations(f)
 		}
+		d.hidesOriginals(f)
 	case Clock:
 		d.stepsClock(f)
 	case Promotion:
@@ -330,6 +333,15 @@ func (d *deriver) hidesSizes(f *Fault) {
 		w.Until += remeasuredAfter
 	}
 	d.waive(w, WithinLimits)
+}
+
+// hidesOriginals lets a partition store a repeat of a message that it had when its reads failed.
+func (d *deriver) hidesOriginals(f *Fault) {
+	if len(f.Unreadable) > 0 {
+		w := before(f, rowUnreadable, 0)
+		w.Clause, w.Partitions = RepeatedID, f.Unreadable
+		d.waive(w, StoredOnce)
+	}
 }
 
 // delaysExpiries lets tracked leases end late. Such a lease gets its full length only when its

@@ -2,6 +2,7 @@ package history
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -71,6 +72,33 @@ func TestOnlyAcksThatASlotCannotHoldMayBeUndoneByAStop(t *testing.T) {
 				c.Offset = tc.offset
 			}
 		}
+		require.Equal(t, tc.broken, len(Check(h).Violations) > 0, "%+v", tc)
+	}
+}
+
+// RTY-12
+func TestUnreadableOriginalExcusesOnlyItsRepeat(t *testing.T) {
+	const (
+		stall     = "0 produce a id=x; 6 stall; "
+		delivered = "8 deliver a id=x; 9 deliver a id=x copy=2"
+	)
+	for _, tc := range []struct {
+		story     string
+		partition int // that could not read
+		broken    bool
+	}{
+		{stall + "7 produce a id=x; " + delivered, 0, false},
+		{stall + "7 produce a id=x; " + delivered, 1, true},
+		{stall + delivered, 0, true},
+		{stall + "7 produce a id=x; " + delivered + "; 10 deliver a id=x copy=3", 0, true},
+		{"0 stall; 1 produce a id=x; 7 produce a id=x; " + delivered, 0, true},
+		{stall + "7 produce a id=x; 9 drained", 0, true},
+	} {
+		topic := topicOf(Tracked, 1)
+		topic.Partitions, topic.DedupWindow = 2, time.Hour
+		h := story(t, 1, []Topic{topic}, tc.story)
+		require.NotEmpty(t, Check(h).Violations, tc.story)
+		h.Faults[0].Unreadable = []Partition{{"t", tc.partition}}
 		require.Equal(t, tc.broken, len(Check(h).Violations) > 0, "%+v", tc)
 	}
 }

@@ -412,15 +412,3 @@ func (h *recorder) oneCopyTopics() (names []string) {
 	}
 	return names
 }
-
-// forgetDedupWindow takes the window out of the settings that a topic has now, because one of its
-// partitions could not read an original for 5 s. The checks on engine events, which know the
-// offsets, then judge its duplicates and count the waiver.
-func (h *recorder) forgetDedupWindow(topic string) {
-	for i := range slices.Backward(h.Topics) {
-		if h.Topics[i].Name == topic {
-			h.Topics[i].DedupWindow = 0
-			return
-		}
-	}
-}

@@ -239,16 +239,7 @@ func (n *node) recordEvent(v engine.Event) {
 		n.recordMove(v.Key)
 		n.served = slices.DeleteFunc(n.served, func(p history.Partition) bool { return p == partitionOf(v.Key) })
 	case event.OriginalUnread:
-		// A scenario can make reads fail for that long. Any other cause is recorded as damage.
-		hasLasted := func(f history.Fault) bool {
-			return f.Kind == history.Stall && f.Node == n.name &&
-				f.Start <= h.now()-5*time.Second && f.End >= h.now()
-		}
-		readsFail := h.run.scenario != nil && n.m.LastFailure() == h.run.w.Now() &&
-			slices.ContainsFunc(h.Faults, hasLasted)
-		if h.run.plan.Stuck > 0 || readsFail {
-			h.forgetDedupWindow(v.Key.Topic)
-		}
+		n.recordUnreadable(v.Key)
 	case event.TopicPurged:
 		n.stopServing(v.Topic.Name)
 	case event.TopicDeleted:
@@ -292,6 +283,23 @@ func (n *node) stopServing(topic string) {
 func (n *node) recordMove(key engine.Key) {
 	if p := partitionOf(key); slices.Contains(n.served, p) {
 		n.history.add(history.Move, n.name, 0, []history.Partition{p})
+	}
+}
+
+// recordUnreadable is called when a partition has given up reading an original. It takes the
+// partition's word only if the run has made reads fail for long enough. Any other cause is recorded
+// as damage.
+func (n *node) recordUnreadable(key engine.Key) {
+	h := n.history
+	hasLasted := func(f history.Fault) bool {
+		return f.Kind == history.Stall && f.Node == n.name &&
+			f.Start <= h.now()-5*time.Second && f.End >= h.now()
+	}
+	readsFail := h.run.scenario != nil && n.m.LastFailure() == h.run.w.Now() &&
+		slices.ContainsFunc(h.Faults, hasLasted)
+	if h.run.plan.Stuck > 0 || readsFail {
+		i := h.add(history.Stall, n.name, 0, noPartitions)
+		h.Faults[i].Unreadable = []history.Partition{partitionOf(key)}
 	}
 }
 
