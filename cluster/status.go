@@ -40,6 +40,7 @@ type Status struct {
 	Refused        int      // partitions that it owns and cannot serve
 	FailedBeats    int64    // heartbeats since the last acknowledged one
 	VerdictRefused bool     // the condition behind the VerdictRefused event persists
+	Restoring      bool     `json:",omitempty"` // see metastore.State.IsRestoring
 	Work           Work
 
 	Forked          []string           `json:",omitempty"` // see Options.Forked
@@ -79,6 +80,7 @@ func (n *Node) Status() Status {
 		status.NotReady = err.Error()
 		status.Faulty = err != errFull && err != errLeaving
 	}
+	status.Restoring = s.IsRestoring()
 	status.DiskFull = n.diskFull()
 	status.Degraded = n.Degraded()
 	status.Refused = n.Engine.RefusedPartitions()

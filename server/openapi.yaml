@@ -1862,6 +1862,7 @@ components:
         draining: {type: boolean}
         not_ready: {type: string, description: "The reason, if the node is not ready."}
         faulty: {type: boolean, description: "That reason is neither a full disk nor a decommission."}
+        restoring: {type: boolean, description: "It refuses produces until `narad restore` has finished."}
         degraded: {type: array, items: {type: string}}
         partitions_refused: {type: integer}
         groups: {type: array, items: {$ref: "#/components/schemas/GroupStatus"}}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/server/broker"
+	"narad/internal/metastore"
 	"narad/server/broker/auth"
 )
 
@@ -53,12 +53,12 @@ func TestOnlyAnAdminGivesADeadLetterItsOrigin(t *testing.T) {
 
 func TestOnlyAnAdminBeginsARestore(t *testing.T) {
 	do := restoreRig(t)
-	const log = `{"name":"` + broker.RestoreLog + `"}`
+	const log = `{"name":"` + metastore.RestoreLog + `"}`
 	do("ann", 403, "POST /topics", log)
 	do("boss", 201, "POST /topics", log)
 	do("ann", 503, "POST /topics/dead/produce", "1")
 	do("ann", 503, "POST /topics/dead/produce/batch", `{"messages":[{"payload":1}]}`)
-	do("boss", 204, "DELETE /topics/"+broker.RestoreLog, "")
+	do("boss", 204, "DELETE /topics/"+metastore.RestoreLog, "")
 	do("ann", 202, "POST /topics/dead/produce", "1")
 }
 

@@ -50,6 +50,7 @@ type Report struct {
 	Draining    bool                       `json:"draining"`
 	NotReady    string                     `json:"not_ready,omitempty"`
 	Faulty      bool                       `json:"faulty,omitempty"`
+	Restoring   bool                       `json:"restoring,omitempty"`
 	Degraded    []string                   `json:"degraded,omitempty"`
 	Refused     int                        `json:"partitions_refused,omitempty"`
 	Groups      []cluster.GroupStatus      `json:"groups,omitempty"`
@@ -116,6 +117,7 @@ func reportOf(v cluster.MemberView) Report {
 		Draining:    v.Draining,
 		NotReady:    s.NotReady,
 		Faulty:      s.Faulty,
+		Restoring:   s.Restoring,
 		Degraded:    s.Degraded,
 		Refused:     s.Refused,
 		Groups:      s.Groups,
@@ -254,6 +256,10 @@ func (c Cluster) Problems() (all Problems) {
 	}
 	for _, m := range c.Members {
 		all.AddNode(m.ID, c.problemsOf(m))
+	}
+	if slices.ContainsFunc(c.Members, func(m Member) bool { return m.Report.Restoring }) {
+		all.Severef(`Produces are refused until the restore has finished. If it was interrupted, ` +
+			`run "narad restore" again.`)
 	}
 	for _, child := range c.stalledChildren() {
 		if child.Stuck {

@@ -153,7 +153,7 @@ func (b *backup) saveTopics(ctx context.Context) error {
 	}
 	links := map[string]childLink{}
 	for _, t := range topics {
-		if t.Name == broker.RestoreLog {
+		if t.Name == metastore.RestoreLog {
 			return fmt.Errorf("a restore of this cluster has not finished: run it again, or delete %s",
 				t.Name)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/client"
+	"narad/internal/metastore"
 	"narad/server/broker"
 )
 
@@ -103,7 +104,7 @@ func (r *restore) checkCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	isLog := func(t client.Topic) bool { return t.Name == broker.RestoreLog }
+	isLog := func(t client.Topic) bool { return t.Name == metastore.RestoreLog }
 	if slices.ContainsFunc(topics, isLog) {
 		if err := r.log.read(ctx); err != nil {
 			return err

@@ -14,8 +14,8 @@ import (
 
 	"narad/client"
 	"narad/cmd/narad/messagefile"
+	"narad/internal/metastore"
 	"narad/internal/record"
-	"narad/server/broker"
 )
 
 // checkMessages reads a topic's export, so that no line stops the restore halfway.
@@ -181,7 +181,7 @@ func dedupHash(line *messagefile.Line) uint64 {
 	return maphash.Comparable(jobSeed, id)
 }
 
-// restoreLog is the topic [broker.RestoreLog], which says how far a restore has got. It is in the
+// restoreLog is the topic [metastore.RestoreLog], which says how far a restore has got. It is in the
 // cluster, so that a restore can continue on another machine or in a new container, and never takes
 // one cluster's progress for another's.
 type restoreLog struct {
@@ -201,8 +201,8 @@ type restoreProgress struct {
 // read reads what earlier runs have recorded, and fails if they were of another backup.
 func (l *restoreLog) read(ctx context.Context) error {
 	l.stored = map[string]int64{}
-	e := &exporter{app: l.app, client: l.client, wait: l.wait, names: []string{broker.RestoreLog}}
-	all := listing{topic: broker.RestoreLog, filter: client.MessageFilter{All: true}}
+	e := &exporter{app: l.app, client: l.client, wait: l.wait, names: []string{metastore.RestoreLog}}
+	all := listing{topic: metastore.RestoreLog, filter: client.MessageFilter{All: true}}
 	all.Whole = true
 	err := e.list(ctx, all, func(m *client.OpenMessage, _ time.Time) error {
 		var p restoreProgress
@@ -225,7 +225,7 @@ func (l *restoreLog) read(ctx context.Context) error {
 
 // begin precedes every other change, and so closes the cluster to producers before it has a topic.
 func (l *restoreLog) begin(ctx context.Context) error {
-	err := l.create(ctx, broker.RestoreLog, map[string]any{"tracked": true, "partitions": 1})
+	err := l.create(ctx, metastore.RestoreLog, map[string]any{"tracked": true, "partitions": 1})
 	if err != nil {
 		return err
 	}
@@ -238,12 +238,12 @@ func (l *restoreLog) record(ctx context.Context, topicID string, stored int64) e
 		return err
 	}
 	entry := []client.Restored{{Outgoing: client.Outgoing{Payload: payload}}}
-	return l.retry(ctx, func() error { return l.client.RestoreBatch(ctx, broker.RestoreLog, entry) })
+	return l.retry(ctx, func() error { return l.client.RestoreBatch(ctx, metastore.RestoreLog, entry) })
 }
 
 func (l *restoreLog) remove(ctx context.Context) error {
 	return l.retry(ctx, func() error {
-		if err := l.client.DeleteTopic(ctx, broker.RestoreLog); !errors.Is(err, client.ErrNotFound) {
+		if err := l.client.DeleteTopic(ctx, metastore.RestoreLog); !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
 		return nil // an attempt without a response has deleted it

@@ -160,8 +160,10 @@ func TestProducesAreRefusedUntilTheRestoreEnds(t *testing.T) { // MSG-09
 	err = c.ProduceBatch(t.Context(), "jobs", late)
 	require.ErrorIs(t, err, client.ErrUnavailable)
 	require.ErrorContains(t, err, `run "narad restore" again`)
+	require.Contains(t, narad("", "cluster", "status", server).stdout, `run "narad restore" again`)
 
 	require.Equal(t, exitOK, narad("", "restore", dir, server).status)
+	require.Contains(t, narad("", "cluster", "status", server).stdout, "The cluster is healthy.")
 	require.NoError(t, c.ProduceBatch(t.Context(), "jobs", late))
 	require.Equal(t, []int{0, 1, 2}, numbersOf(t, exportedLines(t, server, "jobs")))
 }

@@ -60,11 +60,6 @@ func (c *Call) AdmitProduce(topic string, size int64) error {
 	return nil
 }
 
-// RestoreLog is the topic in which a restore keeps its progress. While it exists, the cluster
-// accepts only the messages of the backup, because a new one would overtake the older ones of its
-// key, in its topic or in a child, and would not be checked against the schemas, which come last.
-const RestoreLog = "narad-restore-in-progress"
-
 var errRestoring = Errorf(CodeUnavailable, "the cluster accepts no new messages until its restore "+
 	`has finished; if that was interrupted, run "narad restore" again`)
 
@@ -445,7 +440,7 @@ func attributeBytes(messages []engine.Message) (size int64) {
 
 // admitDirect precedes every message that a client puts into a topic.
 func (c *Call) admitDirect(topic string) error {
-	if _, unfinished := c.b.state().Topic(RestoreLog); unfinished {
+	if c.b.state().IsRestoring() {
 		return errRestoring
 	}
 	if !c.produce.spare {

@@ -62,7 +62,7 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 	if err := c.checkNewSchedule(spec.Name, scheduling, spec.Schema); err != nil {
 		return t, err
 	}
-	if n.Owner != "" || n.BackupMs != 0 || spec.Name == RestoreLog {
+	if n.Owner != "" || n.BackupMs != 0 || spec.Name == metastore.RestoreLog {
 		if err := c.RequireAdmin(); err != nil {
 			return t, err
 		}

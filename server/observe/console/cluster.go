@@ -351,6 +351,7 @@ func (c *clusterView) problems() health.Problems {
 			h.Blocked = c.peers.Blocked(m.MemberView)
 		} else {
 			h.Report.Stalled, h.Report.Limits, h.Report.Scrub = c.stalled, c.limits, c.scrub
+			_, h.Report.Restoring = m.report.Topics[metastore.RestoreLog]
 		}
 		h.Report.Stuck = nil // the topics' verdicts have them
 		members.Members = append(members.Members, h)
