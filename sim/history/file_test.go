@@ -75,6 +75,7 @@ var malformedFiles = []struct{ file, want string }{
 	{edited(4, `}`, `,"partition":1}`), `line 4: "partition" is 1, but those of "t" end at 0`},
 	{edited(6, `}`, `,"partitions":[{"topic":"t","partition":1}]}`), `line 6: "partition" is 1`},
 	{edited(5, `"h"`, `"i"`), `line 5: no delivery from "t" has the handle "i"`},
+	{edited(6, "}", `,"unreadable":[{"topic":"t"}]}`), `line 6: "unreadable" needs the kind stall`},
 	{"\n" + edited(6, "crash", "fire"), `line 7: "kind" cannot be "fire"; choose from move, stop`},
 	{edited(6, `}`, `,"messages":{"u":[]}}`), `line 6: the topic "u" is not declared`},
 }
@@ -120,6 +121,7 @@ func TestFileKeepsTheScopeOfAFault(t *testing.T) {
 		{Kind: Corrupt, Partitions: []Partition{}, Messages: map[string][]string{}},
 		{Kind: Corrupt, Partitions: []Partition{{"t", 0}}, Messages: map[string][]string{"t": {"m"}}},
 		{Kind: Clock, By: -time.Hour, Node: "n1"},
+		{Kind: Stall, Unreadable: []Partition{{"t", 0}}},
 	}
 	again, err := Read(strings.NewReader(fileOf(t, h)))
 	require.NoError(t, err)

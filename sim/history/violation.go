@@ -246,6 +246,9 @@ func (f *Fault) describe(topic string) string {
 	if len(hit) > 0 {
 		text += fmt.Sprintf(", partitions %v", hit)
 	}
+	for _, p := range f.Unreadable {
+		text += fmt.Sprintf(", partition %d of %s is unreadable", p.Index, p.Topic)
+	}
 	return text
 }
 

@@ -154,7 +154,7 @@ func (n *node) rotOne(key engine.Key) {
 	if r.w.Choose(2) == 1 {
 		f = candidates[r.w.Choose(len(candidates))]
 	}
-	if r.plan.BadSector && !n.hasBadSector && n.spoilFrames(key, frames, f) {
+	if r.plan.BadSector && n.badSector == nil && n.spoilFrames(key, frames, f) {
 		return
 	}
 	n.check.Rotted(key, f.base, f.ids)
@@ -165,6 +165,12 @@ func (n *node) rotOne(key engine.Key) {
 		r.w.Notef(sim.FaultLine, "%s: bit %d of %s flips, in the frame for offsets [%d,+%d)",
 			n.name, bit, f.path, f.base, len(f.ids))
 	}
+}
+
+// badSector is an unreadable page in a partition's log.
+type badSector struct {
+	key   engine.Key
+	since time.Duration
 }
 
 // spoilFrames makes the page in which f begins unreadable, and reports whether it did. It declines
@@ -196,7 +202,7 @@ func (n *node) spoilFrames(key engine.Key, frames []storedFrame, f storedFrame) 
 		n.check.Rotted(key, g.base, g.ids)
 		n.recordRot(key.Topic, g.ids)
 	}
-	n.hasBadSector = true
+	n.badSector = &badSector{key, n.history.now()}
 	n.check.SectorFailed(key)
 	n.check.Goal(badSectorGoal)
 	n.run.w.Notef(sim.FaultLine, "%s: the page at byte %d of %s becomes unreadable", n.name, page, f.path)

@@ -287,17 +287,18 @@ func (n *node) recordMove(key engine.Key) {
 }
 
 // recordUnreadable is called when a partition has given up reading an original. It takes the
-// partition's word only if the run has made reads fail for long enough. Any other cause is recorded
-// as damage.
+// partition's word only if the run may have made its reads fail for long enough. The history has no
+// offsets for stored messages, so only the inner checks know which originals that excuses.
 func (n *node) recordUnreadable(key engine.Key) {
 	h := n.history
+	since := h.now() - 5*time.Second
 	hasLasted := func(f history.Fault) bool {
-		return f.Kind == history.Stall && f.Node == n.name &&
-			f.Start <= h.now()-5*time.Second && f.End >= h.now()
+		return f.Kind == history.Stall && f.Node == n.name && f.Start <= since && f.End >= h.now()
 	}
 	readsFail := h.run.scenario != nil && n.m.LastFailure() == h.run.w.Now() &&
 		slices.ContainsFunc(h.Faults, hasLasted)
-	if h.run.plan.Stuck > 0 || readsFail {
+	isSpoiled := n.badSector != nil && n.badSector.key == key && n.badSector.since <= since
+	if h.run.plan.Stuck > 0 || readsFail || isSpoiled {
 		i := h.add(history.Stall, n.name, 0, noPartitions)
 		h.Faults[i].Unreadable = []history.Partition{partitionOf(key)}
 	}

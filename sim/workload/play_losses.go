@@ -87,8 +87,8 @@ type nodeDamage struct {
 	missesEnd bool                // it has refused a partition because the end of its log is missing
 	// rotten has the files that were damaged while the current process may have had them open.
 	rotten []string
-	// hasBadSector is set once the rot profile has made a page unreadable.
-	hasBadSector bool
+	// badSector is set once the rot profile has made a page unreadable.
+	badSector *badSector
 }
 
 // noteReports takes each event of a scenario's node.
