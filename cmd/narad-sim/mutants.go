@@ -232,7 +232,10 @@ func (f *mutantFlags) runAll(
 ) (outcomes []mutants.Outcome) {
 	unpatched := control{
 		first: f.first, run: workload.Run, tested: map[string]error{},
-		test: func(m mutants.Mutant) error { return m.CheckTests(root) },
+		test: func(m mutants.Mutant) error {
+			fmt.Fprintf(os.Stderr, "running %s without it … ", strings.Join(m.Tests, " and "))
+			return m.CheckTests(root)
+		},
 	}
 	for i, m := range all {
 		fmt.Fprintf(os.Stderr, "%d/%d %s … ", i+1, len(all), m.Name)
