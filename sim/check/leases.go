@@ -57,7 +57,7 @@ func (ck *leaseChecker) leaseConfirmed(p *partition, t *terms) {
 	lasts := env.Instant(lease.Expiry).Sub(t.began)
 	// An extend that names a length also confirms the lease, and the engine reports the
 	// confirmation first. The lease may then have any length.
-	extended := t.extension != 0 || t.action.Op == private.OpExtend && t.action.For != 0
+	extended := t.extension != 0 || t.extend.For != 0
 	if t.tracked && !extended && !t.interrupted && lasts < t.length {
 		ck.failPart(p, model.Violate("RTY-16",
 			"the lease of offset %d is confirmed for %v instead of %v", model.Offset(t.offset), lasts, t.length))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/engine/event"
 	"narad/engine/private"
 	"narad/env"
 	"narad/internal/base"
@@ -130,7 +131,10 @@ type terms struct {
 	// viaClosing is set if via had stopped accepting requests when the consumer got the message.
 	viaClosing bool
 	extension  time.Duration // the length that an extension has set, if any
-	action     private.Action
+	// extend and endings are what its consumer has asked for. A request without a response can take
+	// effect after a later one.
+	extend  private.Action
+	endings []private.Action
 	// expired is set if an earlier lease of the message has certainly expired, so that the owner
 	// must isolate its last delivery: send it in a response of its own. mayHaveExpired is set if
 	// the owner may.
@@ -150,11 +154,30 @@ func (n *Node) Sends(id int, m engine.Message) {
 	a.sent = n.time()
 }
 
-// Intends records what a client is about to ask for. It may ask for one extension and one nack.
+// Intends records what a client is about to ask for.
 func (m *Messages) Intends(nonce base.Nonce, a private.Action) {
-	if t := m.terms[nonce]; t != nil {
-		t.action = a
+	switch t := m.terms[nonce]; {
+	case t == nil:
+	case a.Op == private.OpExtend:
+		t.extend = a
+	default:
+		t.endings = append(t.endings, a)
 	}
+}
+
+// endedBy returns the latest request that fits how a lease has ended, or else the latest of all. A
+// plain nack need not have been recorded, and is the zero Action.
+func (t *terms) endedBy(cause event.Cause) (latest private.Action) {
+	for _, a := range slices.Backward(t.endings) {
+		isRelease := a.Op == private.OpRelease || a.Op == private.OpReleaseAfter
+		if isRelease == (cause == event.CauseRelease) {
+			return a
+		}
+	}
+	if len(t.endings) > 0 {
+		latest = t.endings[len(t.endings)-1]
+	}
+	return latest
 }
 
 // PassesOn records that the current task is about to consume messages that it may never pass on to

@@ -278,7 +278,7 @@ func (ck *trackedChecker) extendedTracked(p *partition, v event.LeaseExtended) e
 	}
 
 	t.extension = length
-	return extendFor(cmp.Or(t.action.For, t.length))
+	return extendFor(cmp.Or(t.extend.For, t.length))
 }
 
 // checkRestart checks that an owner had a reason to restart a lease, which gives it its full length
@@ -317,7 +317,7 @@ func (ck *trackedChecker) deliveredTracked(t *terms) {
 // nacked counts a failure, unless the consumer has asked for a release (RTY-08).
 func (ck *trackedChecker) nacked(p *partition, v event.LeaseEnded) {
 	t := ck.Messages.terms[v.Nonce]
-	a := t.action
+	a := t.endedBy(v.Cause)
 	switch {
 	case a.Op == private.OpRelease:
 		return

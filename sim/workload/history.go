@@ -32,6 +32,7 @@ type recorder struct {
 	pauses     *check.Pauses
 	batches    int // the requests so far that had several messages
 	lastOwed   owedAnswer
+	acking     map[int]*node // the acks and deletes under way, by their index in Calls
 }
 
 // settingsLog is what a recorder knows of the metadata. The recorder notices every version. It
@@ -67,7 +68,7 @@ type metadataChange struct {
 // a cluster share one.
 func (r *run) recorderOf(n *node, offset time.Duration) *recorder {
 	if r.plan.Cluster == nil || len(r.recorders) == 0 {
-		h := &recorder{run: r}
+		h := &recorder{run: r, acking: map[int]*node{}}
 		h.pauses = &check.Pauses{Messages: r.messages, Metadata: h.metadata}
 		h.Nodes, h.Complete = 1, true
 		if r.plan.Cluster != nil {
@@ -313,6 +314,10 @@ func topicNames(specs []engine.TopicSpec) (names []string) {
 // missing describes the first accepted message that the topics still owe their consumers, or
 // returns "".
 func (h *recorder) missing(topics ...string) string {
+	// The history gives a call without an outcome the benefit of the doubt, until it is refused.
+	if len(h.acking) > 0 {
+		return "an ack is under way"
+	}
 	h.look()
 	owed := h.Missing(h.now(), topics...)
 	if len(owed) == 0 {

@@ -41,12 +41,17 @@ func (n *node) recorded(q queue, eng *engine.Internals) recordedQueue {
 func (n *node) begin(c history.Call) int {
 	h := n.history
 	c.Start, c.End, c.Outcome, c.Node = h.now(), h.now(), history.Unknown, n.name
+	index := len(h.Calls)
 	h.Calls = append(h.Calls, c)
-	return len(h.Calls) - 1
+	if c.Op == history.Ack || c.Op == history.Delete {
+		h.acking[index] = n
+	}
+	return index
 }
 
 // end gives a call its outcome.
 func (h *recorder) end(index int, err error) {
+	delete(h.acking, index)
 	c := &h.Calls[index]
 	c.End, c.Outcome = h.now(), outcomeOf(err)
 	c.TopicFull = c.Op == history.Produce && errors.Is(err, engine.ErrTopicFull)
@@ -55,6 +60,11 @@ func (h *recorder) end(index int, err error) {
 	if c.Op == history.Produce && errors.Is(err, engine.ErrClosed) {
 		c.Outcome = history.Unknown
 	}
+}
+
+// abandonAcks is called at the end of n's process, whose acks under way will get no outcome.
+func (n *node) abandonAcks() {
+	maps.DeleteFunc(n.history.acking, func(_ int, at *node) bool { return at == n })
 }
 
 // refusals are the errors that promise that a call has had no effect.

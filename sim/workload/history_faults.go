@@ -338,6 +338,7 @@ func (n *node) recordCrash(kind sim.CrashKind) {
 	h := n.history
 	// A node that has left the cluster has handed everything over.
 	if n.gone {
+		n.abandonAcks()
 		for reason := range n.openFaults { // order-free: each ends now
 			n.endFault(reason)
 		}
@@ -393,6 +394,7 @@ func (n *node) recordExit() {
 		n.endFault(reason)
 	}
 	n.loseConsumes()
+	n.abandonAcks()
 	n.beginFault(openFault{what: down}, history.Outage, append(noPartitions, n.served...))
 	h.Faults[n.openFaults[openFault{what: down}]].Down = true
 	n.beginFault(openFault{what: starting}, history.Outage, noPartitions)

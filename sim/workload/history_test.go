@@ -10,6 +10,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/sim"
 	"narad/sim/history"
 	"narad/sim/scenario"
 )
@@ -148,6 +149,17 @@ func TestHistoryHasVersionsBetweenTwoCalls(t *testing.T) {
 	require.True(t, h.state == limited, "a restore brings back a version with a lower number")
 }
 
+func TestDrainWaitsForAnAckUnderWay(t *testing.T) {
+	h := &recorder{run: &run{w: sim.New(sim.Options{})}, acking: map[int]*node{}}
+	n := &node{nodeLog: nodeLog{history: h}}
+	refused := n.begin(history.Call{Op: history.Ack})
+	require.NotEmpty(t, h.missing())
+	h.end(refused, engine.ErrUnavailable)
+	n.begin(history.Call{Op: history.Delete})
+	n.abandonAcks()
+	require.Empty(t, h.acking)
+}
+
 // Each of these has failed although the product was right.
 func TestNoFalseAlarms(t *testing.T) {
 	for name, text := range map[string]string{
@@ -175,6 +187,14 @@ func TestNoFalseAlarms(t *testing.T) {
 			cut owner
 			ack a --via owner &
 			sleep 5s`,
+		"a release that arrives after a later request": `
+			nodes 3
+			topic t --tracked
+			produce t a
+			consume t --via other
+			cut all
+			release a --via other
+			extend a --via other`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := scenario.Parse("", text)

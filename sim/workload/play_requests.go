@@ -390,8 +390,7 @@ func (p *player) settle(st *scenario.Step, n *node, l *lease, a private.Action) 
 	h, err := l.held, errNoResponse
 	c := p.consumer(n, h.delivery.Topic)
 	if a.Op != private.OpAck && !n.blackBox {
-		// The checkers remember one intended action for each lease, so these calls must not
-		// overlap.
+		// The checkers could not tell which of two overlapping nacks has ended a lease.
 		p.within(time.Hour, func() bool { return !l.busy })
 		l.busy = true
 		defer func() { l.busy = false }()
