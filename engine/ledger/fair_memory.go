@@ -80,6 +80,11 @@ func (s fairScheduler) nextRefill(hw int64, _ bool) (r Refill, needed bool) {
 		return r, false
 	}
 	if run := l.lines.runToLoad(); run != nil {
+		// The journal lacks the offset of a run's next entry, so in a batch with one due time that
+		// entry seems to be first. Only look at it, or the line would grow at every opening.
+		if !run.loaded && len(l.lines.byKey[run.Key].due) > 1 {
+			return Refill{Run: run.Run}, true
+		}
 		return Refill{Run: run.Run, Limit: l.lines.bounds.keep}, true
 	}
 

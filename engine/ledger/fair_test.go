@@ -518,6 +518,19 @@ func TestLinesShareABudget(t *testing.T) {
 	require.Less(t, held, 2*dueFactor*budget+len(rigs)*minDue)
 }
 
+func TestReopeningLoadsNoMoreOfAKeyedRun(t *testing.T) {
+	r := newFairRig(t, &Fairness{}, 64)
+	r.produce(1, 150, 0)
+	r.ackNext(1) // no entry seems to come before offset 0
+	r.catchUp()
+	held := r.InMemory()
+	for range 3 {
+		r.reopen()
+		r.catchUp()
+		require.Equal(t, held, r.InMemory())
+	}
+}
+
 // LIM-04: a merge would make the flood's entries ordinary ones, to be loaded before all later keys.
 func TestKeyedRunsAreNotMerged(t *testing.T) {
 	r := newFairRig(t, &Fairness{}, 64)

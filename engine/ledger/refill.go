@@ -218,6 +218,7 @@ func (l *Ledger) Load(r Refill, entries []Entry) {
 			l.add(e)
 		}
 	}
+	run.loaded = true
 	l.indexRuns()
 }
 
@@ -244,7 +245,8 @@ type openRun struct {
 	counted bool  // failed is known
 	failed  int64 // how many of the remaining entries have failed before
 
-	nextOffset int64 // the offset of the entry at the cursor, or 0 before the first load
+	loaded     bool  // Load has read the entry at the cursor
+	nextOffset int64 // the offset of that entry, or 0 until then
 }
 
 // next returns a lower bound on the slot of the entry at the cursor.
