@@ -181,9 +181,9 @@ func dedupHash(line *messagefile.Line) uint64 {
 	return maphash.Comparable(jobSeed, id)
 }
 
-// restoreLog is the topic [metastore.RestoreLog], which says how far a restore has got. It is in the
-// cluster, so that a restore can continue on another machine or in a new container, and never takes
-// one cluster's progress for another's.
+// restoreLog is the topic [metastore.RestoreLog], which says how far a restore has got. It is in
+// the cluster, so that a restore can continue on another machine or in a new container, and never
+// takes one cluster's progress for another's.
 type restoreLog struct {
 	*restore
 	begun  bool             // by an earlier run
