@@ -589,7 +589,9 @@ func (ck *trackedChecker) emptyTracked(p *partition, asked int64) error {
 	if !due || late <= limit || ck.waiveLateness(p) {
 		return nil
 	}
-	if ck.Waive(LateDelivery, ck.Held(env.Instant(since))) {
+	// A message that is being spilled waits for the disk.
+	stalled := DiskSlow.If(int64(ck.stalledUntil) > max(since, asked-int64(onTime)))
+	if ck.Waive(LateDelivery, cmp.Or(ck.Held(env.Instant(since)), stalled)) {
 		return nil
 	}
 	return model.Violate("RTY-07",

@@ -47,6 +47,9 @@ type nodeLog struct {
 
 	served   []history.Partition // one-copy partitions whose acks its process has loaded
 	openedAt time.Duration       // when its process began to serve
+	// retired has the incarnations that its process has seen end. A request may still open one of
+	// their partitions.
+	retired []engine.Incarnation
 	// callFailedAt is when its last file call failed, and pausedUntil when its last pause ends.
 	callFailedAt, pausedUntil time.Duration
 	// frozenUntil is the end of its last pause that puts a leadership in doubt.
@@ -159,6 +162,7 @@ func (r *run) seeIncident(i sim.Incident) {
 	switch now := h.now(); i.Kind {
 	case sim.TaskDelayed:
 		n.extend(history.Stall, now, now+i.For)
+		n.check.Delayed(i.For)
 	case sim.CallFailed:
 		from := now
 		// A failed sync may have discarded everything that was written since the previous one.
@@ -222,7 +226,8 @@ func (n *node) recordEvent(v engine.Event) {
 			n.beginFault(openFault{what: walFailed}, history.Outage, noPartitions)
 		}
 	case event.LeaseTableOpened:
-		if p := partitionOf(v.Key); !slices.Contains(n.served, p) && !h.isReplicated(v.Key.Topic) {
+		p, isLive := partitionOf(v.Key), !slices.Contains(n.retired, v.Incarnation)
+		if isLive && !slices.Contains(n.served, p) && !h.isReplicated(v.Key.Topic) {
 			n.served = append(n.served, p)
 		}
 	case event.PhaseChanged:
@@ -241,9 +246,9 @@ func (n *node) recordEvent(v engine.Event) {
 	case event.OriginalUnread:
 		n.recordUnreadable(v.Key)
 	case event.TopicPurged:
-		n.stopServing(v.Topic.Name)
+		n.stopServing(v.Topic.Name, v.Old)
 	case event.TopicDeleted:
-		n.stopServing(v.Name)
+		n.stopServing(v.Name, v.Incarnation)
 	case event.PartitionArrived:
 		a := v.Assignment
 		p := promotion{v.Key, v.Incarnation, a.TruncatedIn}
@@ -276,7 +281,8 @@ func partitionOf(key engine.Key) history.Partition {
 
 // stopServing forgets the partitions of an incarnation that has ended. Those of the next one may
 // have other owners.
-func (n *node) stopServing(topic string) {
+func (n *node) stopServing(topic string, ended engine.Incarnation) {
+	n.retired = append(n.retired, ended)
 	n.served = slices.DeleteFunc(n.served, func(p history.Partition) bool { return p.Topic == topic })
 }
 
@@ -398,7 +404,7 @@ func (n *node) recordExit() {
 	n.beginFault(openFault{what: down}, history.Outage, append(noPartitions, n.served...))
 	h.Faults[n.openFaults[openFault{what: down}]].Down = true
 	n.beginFault(openFault{what: starting}, history.Outage, noPartitions)
-	n.served = nil
+	n.served, n.retired = nil, nil
 	if last := len(n.outages) - 1; last < 0 || n.outages[last].until != history.Never {
 		n.outages = append(n.outages, outage{h.now(), history.Never})
 	}
