@@ -98,7 +98,10 @@ func (s Schedule) Next(t int64) int64 {
 		if at < p.end {
 			return max(at, p.start)
 		}
-		p = s.periodAt(p.end)
+		// After a zone's last listed change, package time may date a period from the new year.
+		start := p.end
+		p = s.periodAt(start)
+		p.start = start
 		if followsRealTime {
 			after = p.start - 1 + p.offset
 		}
