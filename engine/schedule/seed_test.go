@@ -1,0 +1,3 @@
+package schedule
+
+import _ "narad/internal/testutil/testsize" // fixes rapid's seed

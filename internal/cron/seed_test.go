@@ -1,0 +1,3 @@
+package cron
+
+import _ "narad/internal/testutil/testsize" // fixes rapid's seed
