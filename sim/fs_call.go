@@ -179,7 +179,7 @@ func (a *fsAccess) wait(pending pendingOp) error {
 		return a.fail(ErrDead)
 	}
 	latency := a.latency()
-	a.p.machine.reportDelay(time.Duration(latency))
+	a.p.machine.reportDelay(CallDelayed, time.Duration(latency))
 	w.sleep(a.t, latency, a.op.String())
 	a.t.op, a.t.at = pendingOp{}, nil
 	if a.p.dead {

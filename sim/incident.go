@@ -17,7 +17,8 @@ type IncidentKind uint8
 
 // The kinds of incident.
 const (
-	TaskDelayed   IncidentKind = iota // the scheduler holds a task back, or a file call is slow
+	TaskDelayed   IncidentKind = iota // the scheduler holds a task back
+	CallDelayed                       // a file call is slow
 	CallFailed                        // a file call has failed through a fault or a full disk
 	MachinePaused                     // see [Machine.Pause]
 	ClockStepped                      // the wall clock jumps, also at a power loss
@@ -46,8 +47,8 @@ func (m *Machine) ReportMetadataStall(d time.Duration) {
 }
 
 // reportDelay reports that a task of m has to wait for d, if that is unusually long.
-func (m *Machine) reportDelay(d time.Duration) {
+func (m *Machine) reportDelay(kind IncidentKind, d time.Duration) {
 	if d > HealthyDelay {
-		m.w.report(Incident{Kind: TaskDelayed, Machine: m.name, For: d})
+		m.w.report(Incident{Kind: kind, Machine: m.name, For: d})
 	}
 }

@@ -16,8 +16,8 @@ func TestIncidentsAreReported(t *testing.T) {
 
 		a.Pause(time.Second)
 		a.JumpWall(-time.Minute)
-		a.reportDelay(HealthyDelay)
-		a.reportDelay(time.Second)
+		a.reportDelay(TaskDelayed, HealthyDelay)
+		a.reportDelay(TaskDelayed, time.Second)
 		w.Net().Partition("a", "b")
 		w.Net().Heal()
 		w.Net().Heal() // nothing is cut any longer

@@ -168,7 +168,7 @@ func (w *World) delay(t *task, d time.Duration) {
 	w.stats.Starved++
 	if t.proc != nil && t.proc.machine != nil {
 		t.proc.machine.starved[t.name] = Starvation{For: d, Until: w.Now().Add(d)}
-		t.proc.machine.reportDelay(d)
+		t.proc.machine.reportDelay(TaskDelayed, d)
 	}
 	t.state = stateStarved
 	t.timer.kind = timerRelease

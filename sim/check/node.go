@@ -73,7 +73,7 @@ type Node struct {
 	booted         env.Instant // when the current run started, and later when it began serving
 	pausedFrom     env.Instant // start of the last process pause, or of a series of close ones
 	pausedUntil    env.Instant // end of the last process pause
-	stalledUntil   env.Instant // when its last long file call or starvation ends; see Delayed
+	stalledUntil   env.Instant // when its last long file call ends; see CallDelayed
 	heldUntil      env.Instant // when the simulator lets the last task go that it has held at a point
 	frozenUntil    env.Instant // end of the last process pause of at least minFreeze
 	lastWall       int64       // the wall clock's offset at the last call of Node.time
@@ -321,9 +321,9 @@ func (n *Node) HoldsTask(until env.Instant) {
 	}
 }
 
-// Delayed records that a file call or the scheduler keeps a task waiting from now on. Short delays
-// are ignored, because the deadlines leave room for them.
-func (n *Node) Delayed(d time.Duration) {
+// CallDelayed records that a file call begins, and will take d. Short ones are ignored, because the
+// deadlines leave room for them.
+func (n *Node) CallDelayed(d time.Duration) {
 	if d > onTime/2 {
 		n.stalledUntil = max(n.stalledUntil, n.World.Now().Add(d))
 	}

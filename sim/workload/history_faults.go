@@ -162,7 +162,9 @@ func (r *run) seeIncident(i sim.Incident) {
 	switch now := h.now(); i.Kind {
 	case sim.TaskDelayed:
 		n.extend(history.Stall, now, now+i.For)
-		n.check.Delayed(i.For)
+	case sim.CallDelayed:
+		n.extend(history.Stall, now, now+i.For)
+		n.check.CallDelayed(i.For)
 	case sim.CallFailed:
 		from := now
 		// A failed sync may have discarded everything that was written since the previous one.
@@ -301,10 +303,10 @@ func (n *node) recordUnreadable(key engine.Key) {
 	hasLasted := func(f history.Fault) bool {
 		return f.Kind == history.Stall && f.Node == n.name && f.Start <= since && f.End >= h.now()
 	}
-	readsFail := h.run.scenario != nil && n.m.LastFailure() == h.run.w.Now() &&
-		slices.ContainsFunc(h.Faults, hasLasted)
+	readsFail := (h.run.scenario != nil || h.run.plan.Stuck > 0) &&
+		n.m.LastFailure() == h.run.w.Now() && slices.ContainsFunc(h.Faults, hasLasted)
 	isSpoiled := n.badSector != nil && n.badSector.key == key && n.badSector.since <= since
-	if h.run.plan.Stuck > 0 || readsFail || isSpoiled {
+	if readsFail || isSpoiled {
 		i := h.add(history.Stall, n.name, 0, noPartitions)
 		h.Faults[i].Unreadable = []history.Partition{partitionOf(key)}
 	}
