@@ -51,5 +51,6 @@ func checkoutOf(binary string) (revision string, modified bool) {
 	if err == nil && !isCached && moved.ModTime().After(built.ModTime()) {
 		return "", false
 	}
-	return lines[0], exec.Command("git", "diff", "--quiet", "HEAD").Run() != nil
+	changes, err := exec.Command("git", "status", "--porcelain").Output() // as in Go's own stamp
+	return lines[0], err != nil || len(changes) > 0
 }

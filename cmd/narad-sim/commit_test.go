@@ -11,7 +11,7 @@ import (
 )
 
 // Someone who builds and then pulls must not be told to replay a seed at the new commit.
-func TestBinaryDoesNotClaimALaterCommit(t *testing.T) {
+func TestBinaryClaimsOnlyItsOwnSource(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("it needs git")
 	}
@@ -31,4 +31,13 @@ func TestBinaryDoesNotClaimALaterCommit(t *testing.T) {
 		revision, _ := checkoutOf(binary)
 		require.Equal(t, isKnown, revision != "", "built %v ago", age)
 	}
+
+	// A workload joins by a new file, which changes the seeds before git tracks it.
+	later := time.Now().Add(time.Hour)
+	require.NoError(t, os.Chtimes(binary, later, later))
+	_, modified := checkoutOf(binary)
+	require.False(t, modified)
+	require.NoError(t, os.WriteFile("mine.go", nil, 0o644))
+	_, modified = checkoutOf(binary)
+	require.True(t, modified)
 }
