@@ -169,7 +169,7 @@ func (f *runFlags) run() int {
 		fmt.Println()
 		all.what, all.interrupted = english.Plural(i+1-len(unplayed), "scenario", ""), v.interrupted
 		if failure != nil {
-			all.fail(v.next, f.file)
+			all.fail(v.next, f.file+" failed")
 		}
 	}
 

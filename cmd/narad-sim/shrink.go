@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strings"
 	"time"
 
 	"narad/sim/campaign"
@@ -48,7 +49,8 @@ func shrinkCase(c *campaign.Case, a failureFlags) error {
 	}
 	fmt.Printf("\n%d runs in %v, %d reductions; %s\n",
 		found.Runs, found.Elapsed.Round(time.Millisecond), found.Accepted, end)
-	fmt.Printf("still fails: %v\nwrote %s\n", after.Err, path)
+	failure, _, _ := strings.Cut(fmt.Sprint(after.Err), "\n") // the rest is a stack or a story
+	fmt.Printf("still fails: %s\nwrote %s\n", failure, path)
 	return nil
 }
 

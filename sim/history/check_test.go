@@ -409,6 +409,7 @@ func TestTallySaysWhatWasJudged(t *testing.T) {
 	require.Equal(t, 1, v.Tally[LeaseHolds].AllWaived())
 	require.Contains(t, v.Tally.Waived(), "an ack stays (just before a crash)")
 	require.Regexp(t, `\nan ack stays +2 +1 +1 +0  just before a crash\n`, v.Tally.String())
+	require.Contains(t, v.Tally.String(), "\nwaived: not judged")
 	require.Equal(t, map[string]int{rowTrackedLease.Cause: 1}, v.Tally[LeaseHolds].Happened)
 }
 

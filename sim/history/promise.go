@@ -147,9 +147,11 @@ func (t Tally) Table(maxCauses int) string {
 
 	row("promise", "judged", "then met a fault", "waived", "happened", "")
 	var unclaimed []string
+	hasWaivers := false
 	for p, c := range t {
 		name, judged, tested := Promise(p).String(), number(c.Judged), number(c.Tested)
 		causes, waived, happened := c.Causes(), c.AllWaived(), c.AllHappened()
+		hasWaivers = hasWaivers || waived > 0
 		switch {
 		case c.Judged+waived == 0:
 			unclaimed = append(unclaimed, name)
@@ -165,6 +167,10 @@ func (t Tally) Table(maxCauses int) string {
 			name, judged, tested = "", "", ""
 			waived, happened = waived-c.Waived[cause], happened-c.Happened[cause]
 		}
+	}
+	if hasWaivers {
+		b.WriteString("waived: not judged, because the guarantees make the exception on the right\n" +
+			"happened: Narad really used that exception, which is no failure\n")
 	}
 	if len(unclaimed) > 0 {
 		fmt.Fprintf(&b, "never came up: %s\n", strings.Join(unclaimed, "; "))

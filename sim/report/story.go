@@ -54,9 +54,13 @@ func (r *Recording) Story() Story {
 	for i := range list {
 		list[i].Who = actor(list[i])
 	}
+	failure := f.Invariant + " is violated"
+	if f.Invariant == "panic" || f.Invariant == "failure" { // these name no rule
+		failure = "the run fails"
+	}
 	return Story{
 		Title:   f.subject.title(),
-		Entries: append(list, Entry{At: r.End, Who: "check", Kind: "failure", Text: f.Invariant + " is violated"}),
+		Entries: append(list, Entry{At: r.End, Who: "check", Kind: "failure", Text: failure}),
 		Copies:  r.follow(f.subject.messages).atEnd,
 		Folded: fmt.Sprintf("The whole run has %s, %s and %s.",
 			english.Plural(len(r.Events), "event", ""), english.Plural(len(r.Disk), "file call", ""),
