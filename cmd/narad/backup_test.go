@@ -18,9 +18,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/cmd/narad/messagefile"
 	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
+	"narad/server/backup/messagefile"
 )
 
 // everyKindOfTopic is a topic file. The topics whose names begin with "busy" get the load.

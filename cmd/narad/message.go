@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/client"
-	"narad/cmd/narad/messagefile"
+	"narad/server/backup/messagefile"
 )
 
 func (a *app) messageCommand() *cobra.Command {

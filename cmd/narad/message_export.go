@@ -18,8 +18,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/client"
-	"narad/cmd/narad/messagefile"
 	"narad/env/vfs"
+	"narad/server/backup/messagefile"
 	"narad/server/declare/terms"
 )
 

@@ -21,10 +21,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/cmd/narad/messagefile"
 	"narad/internal/record"
 	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
+	"narad/server/backup/messagefile"
 )
 
 // servedThrough starts a server in this process, whose requests pass through intercept first. That

@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"narad/client"
-	"narad/cmd/narad/messagefile"
 	"narad/internal/textfile"
+	"narad/server/backup/messagefile"
 	"narad/server/declare/terms"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/cmd/narad/messagefile"
+	"narad/server/backup/messagefile"
 )
 
 // A batch of an import, a restore or a salvage ends at either limit, well within the server's. The

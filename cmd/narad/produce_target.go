@@ -11,9 +11,9 @@ import (
 
 	"narad/client"
 	"narad/cmd/internal/login"
-	"narad/cmd/narad/messagefile"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/server/backup/messagefile"
 	"narad/server/broker/schema"
 )
 

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/cmd/narad/messagefile"
 	"narad/internal/metastore"
 	"narad/internal/record"
+	"narad/server/backup/messagefile"
 )
 
 // checkMessages reads a topic's export, so that no line stops the restore halfway.

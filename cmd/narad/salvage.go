@@ -16,9 +16,9 @@ import (
 
 	"narad/client"
 	"narad/cluster/metaraft"
-	"narad/cmd/narad/messagefile"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/server/backup/messagefile"
 	"narad/server/offline/salvage"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"narad/client"
-	"narad/cmd/narad/messagefile"
+	"narad/server/backup/messagefile"
 	"narad/server/offline/salvage"
 )
 

@@ -19,11 +19,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/cmd/narad/messagefile"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/internal/testutil/testsize"
+	"narad/server/backup/messagefile"
 )
 
 // salvagedPayloads returns what "salvage --json" writes, and its summary.

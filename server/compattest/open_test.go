@@ -24,11 +24,11 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"narad/cmd/narad/messagefile"
 	"narad/engine"
 	"narad/engine/age"
 	records "narad/internal/record"
 	"narad/internal/testutil/testsize"
+	"narad/server/backup/messagefile"
 	"narad/server/config"
 	"narad/server/daemon"
 )

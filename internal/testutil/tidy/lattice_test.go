@@ -98,8 +98,8 @@ server, server/sqs, server/config, server/observe, cluster/metaraft, cluster/tra
 NONE < sim/systemtest # it has only tests, so no binary links the simulator through it
 client < cmd/narad/worker # it has no lease logic of its own
 client < cmd/internal/login # both programs that reach a server take the same settings
-client < cmd/narad/messagefile # a file holds what any client can list and produce
-cmd/internal/login, cmd/narad/messagefile, cmd/narad/worker, server/offline/repair, server/daemon, server/declare/flagtext, internal/version < cmd/narad # the shipped binary contains no simulator
+client < server/backup/messagefile # a file holds what any client can list and produce
+cmd/internal/login, server/backup/messagefile, cmd/narad/worker, server/offline/repair, server/daemon, server/declare/flagtext, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them
