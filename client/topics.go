@@ -111,6 +111,10 @@ type Retry struct {
 	// Expire makes the retention remove open messages too, as it does in a plain topic. Every delay
 	// and backoff must then be less than the retention.
 	Expire bool `json:"expire,omitempty"`
+	// FanoutOnly says that the topic exists only to feed its children. A message is then finished
+	// once every child has its copy, and a consume is refused. A message that no child has got
+	// stays open.
+	FanoutOnly bool `json:"fanout_only,omitempty"`
 	// BackoffMs lists the delays after a message's first, second and later failures; the last one
 	// repeats. It has at most 16 delays of 0 to a year.
 	BackoffMs []int64 `json:"backoff_ms,omitempty"`
@@ -173,6 +177,8 @@ type TopicPatch struct {
 	Tracked   bool    `json:"tracked,omitempty"`   // false leaves it unchanged
 	Expire    *bool   `json:"expire,omitempty"`    // false is invalid for a topic that stays plain
 	BackoffMs []int64 `json:"backoff_ms,omitzero"` // empty but not nil means none
+	// FanoutOnly applies to the backlog too. False reopens no message.
+	FanoutOnly *bool `json:"fanout_only,omitempty"`
 	// To remove the dead-letter topic, set MaxDeliveries to 0 and DeadLetterTopic to "".
 	MaxDeliveries   *int    `json:"max_deliveries,omitempty"`
 	DeadLetterTopic *string `json:"dead_letter_topic,omitempty"`

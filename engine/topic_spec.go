@@ -44,6 +44,7 @@ type Topic struct {
 
 	Tracked          bool
 	Expire           bool
+	FanoutOnly       bool
 	Backoff          []time.Duration
 	MaxDeliveries    int
 	DeadLetterTopic  string
@@ -140,12 +141,16 @@ type TopicSpec struct {
 	Weights map[string]int
 
 	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the
-	// eight settings below implies it. It cannot be turned off, it extends to the topic's children,
+	// nine settings below implies it. It cannot be turned off, it extends to the topic's children,
 	// and it makes MaxAckedAhead irrelevant.
 	Tracked bool
 	// Expire makes the retention remove open messages too, as in a plain topic. Every delay and
 	// backoff must then be less than the retention.
 	Expire bool
+	// FanoutOnly says that the topic exists only to feed its children. A message is then settled
+	// once every child durably has its copy, and a consume fails. A message that no child has got
+	// stays open.
+	FanoutOnly bool
 	// Backoff lists the delays after a message's first, second and later failures; the last one
 	// repeats. It has at most 16 delays of 0 to a year, in whole milliseconds. By default a failed
 	// message is due again at once.
@@ -338,7 +343,7 @@ func (s TopicSpec) unchecked() metastore.Topic {
 		t.Replicas = metastore.ReplicationFactor
 	}
 	t.Fair = t.Fair || s.needsFair()
-	t.Tracked = t.Tracked || t.Fair || s.Expire || s.Schedule != ""
+	t.Tracked = t.Tracked || t.Fair || s.Expire || s.FanoutOnly || s.Schedule != ""
 	t.Retry = t.Retry.WithDefaults()
 	t.SetExpires(s.Expire)
 	return t
@@ -384,6 +389,8 @@ type TopicPatch struct {
 	Tracked *bool            // false is invalid for a topic that is or becomes tracked
 	Expire  *bool            // applies to the backlog too; false is invalid for a plain topic
 	Backoff *[]time.Duration // empty means none
+	// FanoutOnly applies to the backlog too. False reopens no message.
+	FanoutOnly *bool
 	// To remove the dead-letter topic, set MaxDeliveries to 0 and DeadLetterTopic to "".
 	MaxDeliveries   *int
 	DeadLetterTopic *string

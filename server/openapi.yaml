@@ -1458,6 +1458,7 @@ components:
         max_size_bytes: {type: integer, format: int64, description: "The size of one copy of the topic at which produces are refused: at least 1048576, or 0 for no limit. They then get 429. A new topic has no limit, unless the server has a default. Acked messages count until they are removed; see `delete_acked`."}
         tracked: {type: boolean, description: "Make a plain topic a job queue, for good. Its messages then have IDs, headers, delays and delivery counts. Each field below turns it on, except for `burst_ms`."}
         expire: {type: boolean, description: "Let the retention remove open messages too. Delays and backoffs must then be shorter than the retention. An SQS queue has it. A plain topic always behaves so, and `false` is 400 there."}
+        fanout_only: {type: boolean, description: "Have no consumers, and finish a message once every child has its copy. A message that no child has got stays open. A consume is 409."}
         backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The delays after each failure, of which the last one repeats: at most 16 delays of 0 to 31536000000."}
         max_deliveries: {type: integer, description: "The failures after which a message moves to the dead-letter topic: 1 to 1000, or 0 for none. Set both this and `dead_letter_topic`, or neither."}
         dead_letter_topic: {type: string, description: "The topic for messages that have failed too often. PATCH removes it with `\"\"`, and 0 for `max_deliveries`."}

@@ -372,6 +372,9 @@ func addSettingRows(w table, t client.Topic) {
 	if t.Expires() {
 		w.row("open messages", "expire with the retention")
 	}
+	if t.FanoutOnly {
+		w.row("fanout only", "a message is finished once every child has it")
+	}
 	if t.DeleteAcked {
 		w.row("acked messages", "deleted")
 	}

@@ -23,9 +23,11 @@ const (
 	LevelSchedules = 25
 	// LevelBackup has [Marks.BackupMs]. Its nodes also list the origins of a child's copies.
 	LevelBackup = LevelSchedules
+	// LevelFanoutOnly has [Topic.FanoutOnly].
+	LevelFanoutOnly = 26
 
 	// Level is this binary's feature level.
-	Level = LevelSchedules
+	Level = LevelFanoutOnly
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

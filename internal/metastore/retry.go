@@ -121,6 +121,11 @@ func (s *State) propagateRetry(name string, before *entry) error {
 			return err
 		}
 	}
+	if e != nil && e.FanoutOnly {
+		if err := s.Knows(LevelFanoutOnly); err != nil {
+			return err
+		}
+	}
 	if e != nil {
 		if err := cmp.Or(s.checkReplication(e), s.checkScheduling(e)); err != nil {
 			return err

@@ -61,6 +61,10 @@ var Settings = []Setting{{
 	More: "Delays and backoffs must then be shorter than the retention. An SQS queue has it. A " +
 		"plain topic always behaves so, and `false` is 400 there.",
 }, {
+	Name: "fanout_only", Flag: "fanout-only", Field: "FanoutOnly", Unit: UnitBool,
+	Help: "have no consumers, and finish a message once every child has its copy",
+	More: "A message that no child has got stays open. A consume is 409.",
+}, {
 	Name: "backoff_ms", Flag: "backoff", Field: "Backoff", Unit: UnitDelays, Max: MaxDelayMs,
 	Help: "the delays after each failure, of which the last one repeats",
 }, {

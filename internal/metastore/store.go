@@ -29,6 +29,9 @@ type Topic struct {
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	// Expiry stores the setting expire. Use [Topic.Expires] and [Topic.SetExpires].
 	Expiry Expiry `json:"expiry,omitempty"`
+	// FanoutOnly means that the topic has no consumers, and that a message is finished once every
+	// child has its copy. It needs a tracked topic.
+	FanoutOnly bool `json:"fanout_only,omitempty"`
 	Marks
 	// Replicas is [ReplicationFactor] for a replicated topic, and otherwise 0. It never changes.
 	Replicas int32 `json:"replicas,omitempty"`

@@ -36,6 +36,8 @@ func (t *Topic) check() error {
 		return fmt.Errorf("%w topic: size limit of %d bytes", ErrInvalid, t.MaxSizeBytes)
 	case t.Expiry != "" && (!t.Tracked || (t.Expiry != expiryOn && t.Expiry != expiryOff)):
 		return fmt.Errorf("%w topic: expiry %q", ErrInvalid, t.Expiry)
+	case t.FanoutOnly && !t.Tracked:
+		return fmt.Errorf("%w topic: only a tracked one can be fanout-only", ErrInvalid)
 	case t.Replicas != 0 && t.Replicas != ReplicationFactor:
 		return fmt.Errorf("%w topic: %d replicas", ErrInvalid, t.Replicas)
 	}

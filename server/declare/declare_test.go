@@ -127,6 +127,7 @@ topics:
   dead: {tracked: true}
   plain: {max-acked-ahead: 8}
   fleeting: {expire: true}
+  events: {fanout-only: true}
   accounts: {ordered: true}
   imports:
     burst: 2s
@@ -182,7 +183,7 @@ func TestApply(t *testing.T) {
 	r := newRig(t)
 	require.Equal(t, []string{
 		"create mail-dead", "create mail", "create dead", "create orders", "create late", "create plain",
-		"create fleeting", "create accounts", "create imports",
+		"create fleeting", "create events", "create accounts", "create imports",
 	}, r.apply("root", everything))
 	imports, _ := r.store.Get("imports")
 	require.EqualValues(t, 2, imports.KeyConcurrency)

@@ -247,6 +247,7 @@ function topicView(s) {
       set.retention_ms ? "retention " + duration(set.retention_ms) : "kept forever",
       set.retention_ms > 0 && (t.expires ? " · open messages expire" : " · open messages are kept"), " · visibility timeout " + duration(set.visibility_timeout_ms),
       set.replicas && ` · ${set.replicas} copies`,
+      set.fanout_only && " · fanout only",
       set.delete_acked && " · deletes acked messages", set.max_size_bytes && " · size limit " + size(set.max_size_bytes),
       set.concurrency && ` · concurrency ${number(set.concurrency)}`, set.rate && " · rate " + set.rate,
       set.fair && " · fair", set.key_concurrency && ` · key concurrency ${number(set.key_concurrency)}`, set.key_rate && " · key rate " + set.key_rate,
