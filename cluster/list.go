@@ -14,6 +14,7 @@ import (
 	"narad/engine/dispatch"
 	"narad/engine/private"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 )
 
 // This file lists a topic's open messages, which are those that have not been settled yet. A list
@@ -59,7 +60,7 @@ type MessagePage struct {
 	// Omissions has one sentence for each further reason why messages may be missing, besides
 	// Skipped: corrupt records, nodes that may still hold messages, or a takeover during the list.
 	// It is empty unless [ListRequest.Complete] is set.
-	Omissions []string
+	Omissions []phrase.Phrase
 	// ParentPartitions has the partition of the topic's parent for each source in the origins of
 	// its copies. Their sequence numbers are offsets there. It too needs [ListRequest.Complete].
 	ParentPartitions map[uint32]int32
@@ -146,7 +147,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		}
 		page.UnknownErrors += part.UnknownErrors
 		if part.Corrupt > 0 {
-			page.Omissions = append(page.Omissions, fmt.Sprintf(
+			page.Omissions = append(page.Omissions, phrase.Sprintf(
 				"partition %d has corrupt records at %d of the offsets %d to %d",
 				c.partition, part.Corrupt, part.From, part.Next-1))
 		}
@@ -160,8 +161,8 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		}
 	}
 	if r.Complete && n.takeovers(r.Topic) != c.takeovers {
-		page.Omissions = append(page.Omissions,
-			"a partition has been taken over from a dead node, which may have its latest messages")
+		page.Omissions = append(page.Omissions, phrase.Sprintf(
+			"a partition has been taken over from a dead node, which may have its latest messages"))
 	}
 	page.Progress = 1
 	if c.partition < end {

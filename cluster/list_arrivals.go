@@ -10,6 +10,7 @@ import (
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
 	"narad/engine"
+	"narad/internal/phrase"
 )
 
 // A list reads only partitions. But an accepted message may not have reached its partition yet. It
@@ -50,7 +51,9 @@ func (n *Node) SetCopier(c Copier) { n.copier = c }
 
 // awaitArrivals waits briefly for the messages that are on their way to a topic, and returns the
 // partitions that may still lack some. omissions is as in [MessagePage].
-func (n *Node) awaitArrivals(r ListRequest, partitions int32) (late []SkippedPartition, omissions []string) {
+func (n *Node) awaitArrivals(
+	r ListRequest, partitions int32,
+) (late []SkippedPartition, omissions []phrase.Phrase) {
 	spilled, omissions := n.flushEverywhere(flushRequest{r.Topic, r.Complete})
 	for _, p := range spilled {
 		late = append(late, SkippedPartition{p, errSpilled})
@@ -77,7 +80,7 @@ type flushResult struct {
 
 // flushEverywhere calls flushHere at every live member. A client may have just produced a message
 // through another node, and its list must either have that message or say that it is incomplete.
-func (n *Node) flushEverywhere(r flushRequest) (spilled []int32, omissions []string) {
+func (n *Node) flushEverywhere(r flushRequest) (spilled []int32, omissions []phrase.Phrase) {
 	budget := reportWait
 	if r.complete {
 		budget += completeWait
@@ -102,8 +105,9 @@ func (n *Node) flushEverywhere(r flushRequest) (spilled []int32, omissions []str
 	for _, result := range results {
 		spilled = append(spilled, result.spilled...)
 		if result.err != nil && r.complete {
-			omissions = append(omissions, fmt.Sprintf("node %s may hold accepted messages of %s: %v",
-				result.member, r.topic, result.err))
+			// The topic may be a parent that the user may not see, and a peer's text may name it.
+			omissions = append(omissions, phrase.Sprintf("node %s may hold accepted messages of %v",
+				result.member, phrase.About(r.topic, r.topic+": "+result.err.Error(), "the parent")))
 		}
 	}
 	// An accepted message of a replicated topic is always on at least two nodes, so one silent node

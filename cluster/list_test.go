@@ -97,7 +97,7 @@ func TestCompleteListNamesASilentNode(t *testing.T) {
 				for range 2 { // before and after it is marked dead
 					omissions := list().Omissions
 					require.Len(t, omissions, 1)
-					require.Contains(t, omissions[0], "node "+ingress.ID+" may hold accepted messages")
+					require.Contains(t, omissions[0].String(), "node "+ingress.ID+" may hold accepted messages")
 					c.Sleep(time.Minute)
 				}
 				return

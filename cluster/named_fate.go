@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"narad/engine/private"
+	"narad/internal/phrase"
 )
 
 // This file concludes what became of a job from the messages that named_find.go has collected. A
@@ -47,7 +48,7 @@ type Job struct {
 type Findings struct {
 	Jobs []Job // the latest first
 	// Searched says in sentences what the search has covered, and how far back.
-	Searched string
+	Searched phrase.Phrase
 	Gaps     []Gap
 }
 
@@ -185,7 +186,7 @@ func (f *finder) wallAtStart() time.Time {
 }
 
 // describeSearch returns [Findings.Searched].
-func (f *finder) describeSearch(cut time.Duration, jobs []Job) string {
+func (f *finder) describeSearch(cut time.Duration, jobs []Job) phrase.Phrase {
 	source := f.topics[0]
 	var names []string
 	for _, t := range f.topics {
@@ -228,22 +229,25 @@ func (f *finder) describeSearch(cut time.Duration, jobs []Job) string {
 	if source.Tracked && slices.ContainsFunc(jobs, func(j Job) bool { return j.Fate == FateFinished }) {
 		text += " A job also looks finished if its dead letter was purged, or is in a former dead-letter topic."
 	}
-	return text + f.describeChildren()
+	return phrase.Sprintf("%s%v", text, f.describeChildren())
 }
 
 // describeChildren says where else to look. A parent often has no workers, so that its jobs seem to
 // wait forever while their copies are done.
-func (f *finder) describeChildren() string {
-	var children []string
-	for _, link := range f.n.State().Children(f.Topic) {
-		if link.Remote != nil {
-			link.Child += " (in another cluster)"
+func (f *finder) describeChildren() phrase.Phrase {
+	var children phrase.Phrase
+	for i, link := range f.n.State().Children(f.Topic) {
+		if i > 0 {
+			children = phrase.Sprintf("%v, ", children)
 		}
-		children = append(children, link.Child)
+		children = append(children, phrase.Topic(link.Child)...)
+		if link.Remote != nil {
+			children = phrase.Sprintf("%v (in another cluster)", children)
+		}
 	}
-	if len(children) == 0 {
-		return ""
+	if children == nil {
+		return nil
 	}
-	return fmt.Sprintf(" The children of %s run their own copies; look for those in %s.",
-		f.Topic, strings.Join(children, ", "))
+	return phrase.Sprintf(" The children of %s run their own copies; look for those in %v.",
+		f.Topic, children)
 }

@@ -270,8 +270,8 @@ func TestFindSaysHowFarItLookedBack(t *testing.T) {
 		inShop(t, front, func(s shop) {
 			s.expect("old", cluster.FateFinished)
 			s.expect("new", cluster.FateFinished)
-			require.Contains(t, s.find("new", nil).Searched, "for others back to")
-			require.Contains(t, s.find("none", nil).Searched, "back to the topic's creation")
+			require.Contains(t, s.find("new", nil).Searched.String(), "for others back to")
+			require.Contains(t, s.find("none", nil).Searched.String(), "back to the topic's creation")
 		})
 	})
 }

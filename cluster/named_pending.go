@@ -61,7 +61,7 @@ func (f *finder) readPendingFrom(
 		}
 		asked := f.n.env.Now()
 		if asked >= until {
-			f.noteGap(link.Child+" has too many jobs waiting in its parent to search them all", nil)
+			f.noteGap(f.Topic+" has too many jobs waiting in its parent to search them all", nil)
 			return nil
 		}
 		q := private.ListQuery{From: from, End: end, Limit: maxJobs - len(f.pending)}
@@ -89,7 +89,7 @@ func (f *finder) pendingJobOf(
 	// The message's own delay begins when that of the link ends.
 	delay := time.Duration(link.DelayMs+a.DelayMs) * time.Millisecond
 	j := pendingJob{Job: Job{
-		Fate: FateWaiting, Note: "not yet copied to " + link.Child,
+		Fate: FateWaiting, Note: "not yet copied to " + f.Topic,
 		Topic: parent, Name: m.Name, ID: a.ID,
 		Age: max(f.ageAtStart(m, asked), 0), DueIn: max(delay-m.Age, 0),
 	}}

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"strconv"
 
-	"narad/internal/phrase"
 	"narad/server/broker"
 )
 
@@ -175,8 +174,8 @@ func (x *exchange) explain(err error) broker.Error {
 // errorBody encodes {"error":text} plus any extra fields.
 func errorBody(e broker.Error) []byte {
 	body := appendString([]byte(`{"error":`), e.Text)
-	if parts := phrase.Split(e.Text, e.Cause); parts != nil {
-		body = append(append(body, `,"parts":`...), encode(parts)...)
+	if e.Parts != nil {
+		body = append(append(body, `,"parts":`...), encode(e.Parts)...)
 	}
 	if len(e.Fields) == 0 {
 		return append(body, '}')

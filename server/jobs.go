@@ -48,7 +48,7 @@ func (s *Server) findJobs(x *exchange) error {
 		return err
 	}
 
-	out := findings{Jobs: []foundJob{}, Searched: found.Searched, Gaps: []string{}}
+	out := findings{Jobs: []foundJob{}, Searched: x.call.Say(found.Searched), Gaps: []string{}}
 	for _, j := range found.Jobs {
 		out.Jobs = append(out.Jobs, foundJob{
 			State: j.Fate, Note: j.Note, Topic: j.Topic, Name: j.Name.String(), ID: j.ID,
@@ -57,10 +57,11 @@ func (s *Server) findJobs(x *exchange) error {
 		})
 	}
 	for _, gap := range found.Gaps {
+		text := x.call.Say(gap.Text)
 		if gap.Err != nil {
-			gap.Text += ": " + x.explain(gap.Err).Text
+			text += ": " + x.explain(gap.Err).Text
 		}
-		out.Gaps = append(out.Gaps, gap.Text)
+		out.Gaps = append(out.Gaps, text)
 	}
 	_ = x.json(http.StatusOK, encode(out)) // an error means the client is gone
 	return nil

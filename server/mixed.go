@@ -59,7 +59,7 @@ func (x *exchange) finishMixed() error {
 		}
 		switch m := &(*x.batch)[i]; {
 		case err != nil:
-			x.topic = m.Topic // for the log, and for the names to hide
+			x.topic = m.Topic // for the log
 			out = x.appendResult(out, err)
 		case m.ID == "":
 			out = append(out, `{"status":202}`...)

@@ -80,7 +80,11 @@ func (s *Server) listMessages(x *exchange) error {
 	}
 	out = append(out, ']')
 	if r.Complete {
-		out = fmt.Appendf(out, `,"omissions":%s`, encode(append([]string{}, page.Omissions...)))
+		omissions := []string{}
+		for _, omission := range page.Omissions {
+			omissions = append(omissions, x.call.Say(omission))
+		}
+		out = fmt.Appendf(out, `,"omissions":%s`, encode(omissions))
 	}
 	out = fmt.Appendf(out, `,"unknown_errors":%d,"progress":%.3f,"next_page_token":%s}`,
 		page.UnknownErrors, page.Progress, encode(page.Next))

@@ -32,7 +32,7 @@ type remoteLinkBody struct {
 	CreatedBy   string            `json:"created_by,omitempty"`
 }
 
-func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
+func (x *exchange) remoteLinkBodyOf(parent string, l *metastore.Link) *remoteLinkBody {
 	r := l.Remote
 	b := &remoteLinkBody{
 		Name:        r.Name,
@@ -44,6 +44,9 @@ func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
 		PauseReason: l.Pause.Reason,
 		PausedAtMs:  l.Pause.AtMs,
 		Skip:        map[int32][]int64{},
+	}
+	if r.Topic == parent && !x.call.MaySee(parent) { // by default the target has the parent's name
+		b.Topic = ""
 	}
 	for _, skip := range r.Skips {
 		b.Skip[skip.Partition] = append(b.Skip[skip.Partition], skip.Offset)
@@ -60,7 +63,7 @@ func (x *exchange) remoteChildBody(t metastore.ParentLink) topicBody {
 	var b topicBody
 	b.Name, b.ID, b.CreatedAt = t.Child, base.Incarnation(t.Epoch), t.Remote.CreatedAt
 	b.linksBody = x.hideLinks(childLinks(t.Parent, &t.Link))
-	b.Remote = x.remoteLinkBodyOf(&t.Link)
+	b.Remote = x.remoteLinkBodyOf(t.Parent, &t.Link)
 	return b
 }
 
@@ -195,7 +198,7 @@ func (x *exchange) addRemote(b *childBody, c *fanout.Child) {
 	if c.Remote == nil || x.s.remotes == nil {
 		return
 	}
-	b.Remote = x.remoteLinkBodyOf(&c.Link)
+	b.Remote = x.remoteLinkBodyOf(x.topic, &c.Link)
 	b.Status = new(x.s.remotes.StatusOf(c))
 	b.State = string(b.Status.State)
 	for i, p := range c.Partitions {

@@ -96,6 +96,7 @@ func (s *Server) remoteBodyOf(r *metastore.Remote, nodes []remote.Report) remote
 	}
 	for _, t := range s.state().RemoteChildren() {
 		if t.Remote.Name == r.Name {
+			// visible: only admins see remotes.
 			b.Links = append(b.Links, t.Parent+"/"+t.Child)
 		}
 	}

@@ -2,7 +2,7 @@ package fanout
 
 import (
 	"cmp"
-	"fmt"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -71,7 +71,7 @@ type bucket struct {
 // Send implements [Sink].
 func (s *localSink) Send(b Batch) (taken int, err error) {
 	if b.Layout.Partitions == 0 {
-		return 0, fmt.Errorf("%s is not a topic in this cluster", s.name.Child)
+		return 0, errors.New("the child is not a topic in this cluster")
 	}
 	buckets := s.split(b)
 	for some := range slices.Chunk(buckets, maxSenders) {

@@ -322,6 +322,7 @@ func (c Cluster) stoppedTopics() (all Problems) {
 }
 
 // childProblem describes a stalled remote child. verdict is the sentence's predicate.
+// visible: only admins get the cluster's problems.
 func childProblem(c cluster.StalledChild, verdict string) Problem {
 	text := fmt.Sprintf(
 		`The remote child %s of %s %s: %s on remote %s; "narad topic children %s" shows its lag.`,

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"narad/internal/base"
+	"narad/internal/phrase"
 )
 
 // This file implements changes to fan-out links, and the effects of other changes on linked topics.
@@ -116,6 +117,7 @@ func (s *State) attach(c *Change) error {
 }
 
 // checkParent returns an error if the parent cannot take another link.
+// visible: the user manages the parent.
 func (s *State) checkParent(t *ParentLink) error {
 	if err := t.check(); err != nil {
 		return err
@@ -145,7 +147,8 @@ func (s *State) checkChild(t *Topic) error {
 	case child.ID != t.ID:
 		return fmt.Errorf("%w: %w: %s", ErrLinkConflict, ErrTopicChanged, t.Name)
 	case child.Parent != "":
-		return fmt.Errorf("%w: %s is a child of %s already", ErrLinkConflict, t.Name, child.Parent)
+		return phrase.Errorf("%w: %s is a child of %v already",
+			ErrLinkConflict, t.Name, phrase.Topic(child.Parent))
 	case len(child.Children) > 0:
 		return fmt.Errorf("%w: %s has children, and cannot be a child", ErrLinkConflict, t.Name)
 	}
@@ -226,8 +229,8 @@ func (s *State) propagateToLinks(c *Change, before *entry) error {
 	case !before.isLinked():
 		return nil
 	case before.Parent != "" && c.appendsSchema():
-		return fmt.Errorf("%w: %s takes its schema from its parent %s",
-			ErrLinkConflict, before.Name, before.Parent)
+		return phrase.Errorf("%w: %s takes its schema from its parent %v",
+			ErrLinkConflict, before.Name, phrase.Topic(before.Parent))
 	case before.Parent != "" && c.Op == opDelete:
 		s.unlink(before.Parent, before.Name)
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"narad/internal/base"
+	"narad/internal/phrase"
 )
 
 // Link limits.
@@ -125,18 +126,19 @@ func (l *Link) check() error {
 func (s *State) fits(l *Link, parent *Topic) error {
 	expiryMs := s.parentExpiryMs(parent)
 	if l.Remote != nil && expiryMs != 0 && expiryMs < MinRemoteRetentionMs {
-		return fmt.Errorf("%w: the remote child %s needs a retention of 24 hours or more in %s",
-			ErrLinkConflict, l.Child, parent.Name)
+		return phrase.Errorf("%w: the remote child %v needs a retention of 24 hours or more in %s",
+			ErrLinkConflict, phrase.Topic(l.Child), parent.Name)
 	}
 	needs := l.DelayMs + DelayMarginMs
 	if l.DelayMs == 0 || expiryMs == 0 || expiryMs >= needs {
 		return nil
 	}
-	return fmt.Errorf("%w: the delay of %s needs a retention of %d ms or more in %s, not %d ms",
-		ErrLinkConflict, l.Child, needs, parent.Name, parent.RetentionMs)
+	return phrase.Errorf("%w: the delay of %v needs a retention of %d ms or more in %s, not %d ms",
+		ErrLinkConflict, phrase.Topic(l.Child), needs, parent.Name, parent.RetentionMs)
 }
 
 // checkLinks checks that parents and children in a loaded state refer to each other.
+// visible: only a node that cannot start reports it.
 func (s *State) checkLinks() error {
 	for e := range s.entries.Values() {
 		if e.Parent != "" {

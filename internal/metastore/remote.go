@@ -98,8 +98,8 @@ func DeleteRemote(name string, force bool) Plan {
 	return func(s *State) (Change, error) {
 		for _, t := range s.RemoteChildren() {
 			if t.Remote.Name == name && !force && s.Remote(name) != nil {
-				return Change{}, fmt.Errorf("%w: the child %s of %s uses %s",
-					ErrRemoteConflict, t.Child, t.Parent, name)
+				return Change{}, phrase.Errorf("%w: the child %v of %v uses %s",
+					ErrRemoteConflict, phrase.Topic(t.Child), phrase.Topic(t.Parent), name)
 			}
 		}
 		return Change{Op: opDeleteRemote, Remote: &Remote{Name: name}}, nil

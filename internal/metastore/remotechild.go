@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"narad/internal/base"
+	"narad/internal/phrase"
 )
 
 // A remote child is a link that reserves a topic name. It has no entry and no partitions, so the
@@ -94,7 +95,8 @@ func (s *State) attachRemote(c *Change) error {
 		return ErrRemoteNotFound
 	}
 	if existing, taken := s.Clash(t.Child); taken {
-		return fmt.Errorf("%w: the topic %s exists, and a remote child needs a new name", ErrLinkConflict, existing)
+		return phrase.Errorf("%w: the topic %v exists, and a remote child needs a new name",
+			ErrLinkConflict, phrase.Topic(existing))
 	}
 	siblings := 0
 	for _, l := range s.Children(t.Parent) {
@@ -102,12 +104,13 @@ func (s *State) attachRemote(c *Change) error {
 			continue
 		}
 		if l.Remote.Name == t.Remote.Name && l.Remote.Topic == t.Remote.Topic {
-			return fmt.Errorf("%w: %s copies to that topic already", ErrLinkConflict, l.Child)
+			return phrase.Errorf("%w: %v copies to that topic already", ErrLinkConflict, phrase.Topic(l.Child))
 		}
 		siblings++
 	}
 	if siblings >= MaxRemoteChildren {
-		return fmt.Errorf("%w: %s has %d remote children already", ErrLinkConflict, t.Parent, siblings)
+		return phrase.Errorf("%w: %v has %d remote children already",
+			ErrLinkConflict, phrase.Topic(t.Parent), siblings)
 	}
 	parent := s.editEntry(t.Parent)
 	parent.Children = append(parent.Children, t.Link)

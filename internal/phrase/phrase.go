@@ -1,6 +1,11 @@
-// Package phrase builds texts that know which of their words are fields of the API, and which are
-// quantities. The API says "retention_ms is 300000". From the parts of that text, the CLI can say
-// "--retention is 5m" without reading it.
+// Package phrase builds texts that know which of their words are fields of the API, quantities, or
+// the names of topics. The API says "retention_ms is 300000". From the parts of that text, the CLI
+// can say "--retention is 5m" without reading it.
+//
+// A user may not see every topic, and the layers that word errors know nothing of grants. So a text
+// that names any topic but the one that was asked about takes the name as a [Topic]. Such a name is
+// hidden until the broker has called [Phrase.Reveal] for the user. A phrase that is turned into a
+// string before that, by a wrapping error or on its way to a peer, has lost the name.
 package phrase
 
 import (
@@ -18,6 +23,9 @@ type Part struct {
 	Topic string `json:"topic,omitempty"` // Text advises turning Field on in this topic
 	Ms    int64  `json:"ms,omitempty"`    // Text is this duration
 	Bytes int64  `json:"bytes,omitempty"` // Text is this size
+
+	// A user who may see the topic named about gets revealed instead of Text.
+	about, revealed string
 }
 
 func (p Part) isMarked() bool { return p != Part{Text: p.Text} }
@@ -25,7 +33,7 @@ func (p Part) isMarked() bool { return p != Part{Text: p.Text} }
 // Phrase is a text in parts.
 type Phrase []Part
 
-// String returns the text in the API's terms.
+// String returns the text in the API's terms, without the names that have not been revealed.
 func (p Phrase) String() string {
 	var b strings.Builder
 	for _, part := range p {
@@ -51,27 +59,92 @@ func TurnOn(field, topic string) Phrase {
 	return Phrase{{Text: "set " + field + " on topic " + topic, Field: field, Topic: topic}}
 }
 
+// Hidden stands for the name of a topic that the user may not see.
+const Hidden = "(hidden)"
+
+// Topic returns the name of a topic or of a remote child, for the users who may see it.
+func Topic(name string) Phrase { return About(name, name, Hidden) }
+
+// Topics returns a list of names, each a [Topic].
+func Topics(names []string) (p Phrase) {
+	for i, name := range names {
+		if i > 0 {
+			p = p.plus(", ")
+		}
+		p = append(p, Topic(name)...)
+	}
+	return p
+}
+
+// About returns text for the users who may see a topic, and otherwise for the rest. It suits a text
+// that may name the topic anywhere, such as a peer's reply to a call about it.
+func About(topic, text, otherwise string) Phrase {
+	return Phrase{{Text: otherwise, about: topic, revealed: text}}
+}
+
+// Reveal returns the phrase for a user who may see the topics that maySee accepts. The others stay
+// hidden for good.
+func (p Phrase) Reveal(maySee func(topic string) bool) (revealed Phrase) {
+	for _, part := range p {
+		switch {
+		case part.about != "" && maySee(part.about):
+			revealed = revealed.plus(part.revealed)
+		case part.about != "" || !part.isMarked():
+			revealed = revealed.plus(part.Text)
+		default:
+			revealed = append(revealed, part)
+		}
+	}
+	return revealed
+}
+
+// IsPlain reports whether the parts say no more than the text does.
+func (p Phrase) IsPlain() bool { return !slices.ContainsFunc(p, Part.isMarked) }
+
 // placeholder matches a field in braces, or a verb of package fmt.
 var placeholder = regexp.MustCompile(`\{\w+\}|%[^a-zA-Z%]*[a-zA-Z]`)
 
 // Sprintf is like [fmt.Sprintf], but {name} in format stands for a [Field], and an argument that is
 // a Phrase keeps its parts. Each verb takes the next argument.
-func Sprintf(format string, args ...any) (p Phrase) {
+func Sprintf(format string, args ...any) Phrase { return build(format, args).Phrase }
+
+func build(format string, args []any) (e phraseError) {
 	for {
 		at := placeholder.FindStringIndex(format)
 		if at == nil {
-			return p.plus(format)
+			e.Phrase = e.plus(format)
+			return e
 		}
-		p = p.plus(format[:at[0]])
-		if word := format[at[0]:at[1]]; word[0] == '{' {
-			p = append(p, Field(strings.Trim(word, "{}"))...)
-		} else if nested, ok := args[0].(Phrase); ok {
-			p, args = append(p, nested...), args[1:]
-		} else {
-			p, args = p.plus(fmt.Sprintf(word, args[0])), args[1:]
-		}
+		e.Phrase = e.plus(format[:at[0]])
+		word := format[at[0]:at[1]]
 		format = format[at[1]:]
+		if word[0] == '{' {
+			e.Phrase = append(e.Phrase, Field(strings.Trim(word, "{}"))...)
+			continue
+		}
+		arg := args[0]
+		args = args[1:]
+		if err, ok := arg.(error); ok && word == "%w" {
+			e.wrapped, arg = append(e.wrapped, err), Of(err.Error(), err)
+		}
+		if nested, ok := arg.(Phrase); ok {
+			e.Phrase = e.join(nested)
+		} else {
+			e.Phrase = e.plus(fmt.Sprintf(word, arg))
+		}
 	}
+}
+
+// join appends the parts of more.
+func (p Phrase) join(more Phrase) Phrase {
+	for _, part := range more {
+		if part.isMarked() {
+			p = append(p, part)
+		} else {
+			p = p.plus(part.Text)
+		}
+	}
+	return p
 }
 
 // plus appends plain text.
@@ -87,12 +160,17 @@ func (p Phrase) plus(text string) Phrase {
 	return p
 }
 
-type phraseError struct{ Phrase }
+type phraseError struct {
+	Phrase
+	wrapped []error
+}
 
-func (e *phraseError) Error() string { return e.String() }
+func (e *phraseError) Error() string   { return e.String() }
+func (e *phraseError) Unwrap() []error { return e.wrapped }
 
-// Errorf returns an error with the text of [Sprintf]. It wraps nothing, but can be wrapped.
-func Errorf(format string, args ...any) error { return &phraseError{Sprintf(format, args...)} }
+// Errorf returns an error with the text of [Sprintf]. It wraps the arguments of %w, and keeps their
+// parts.
+func Errorf(format string, args ...any) error { return new(build(format, args)) }
 
 // In returns the phrase of the first error from [Errorf] in err's chain, or nil.
 func In(err error) Phrase {
@@ -102,13 +180,12 @@ func In(err error) Phrase {
 	return nil
 }
 
-// Split returns the parts of a text that reports err. It returns nil if they are all plain, or if
-// the text lacks err's phrase, for example because a name in that has been hidden.
-func Split(text string, err error) Phrase {
+// Of returns the parts of a text that reports err. They are plain if the text lacks err's phrase.
+func Of(text string, err error) Phrase {
 	inner := In(err)
 	before, after, found := strings.Cut(text, inner.String())
-	if !found || !slices.ContainsFunc(inner, Part.isMarked) {
-		return nil
+	if !found {
+		return Phrase{}.plus(text)
 	}
-	return Sprintf("%s%v%s", before, inner, after)
+	return Phrase{}.plus(before).join(inner).plus(after)
 }

@@ -47,8 +47,6 @@ type Call struct {
 	action     auth.Action
 	topic      string
 
-	// named lists other topics that the request names; see hideNames.
-	named []string
 	// acting is set once a step has begun that can take effect even if it fails for a reason on the
 	// node's side. partlyDone is set once a step has succeeded, so that any later failure leaves an
 	// effect behind. See Explain.

@@ -143,7 +143,6 @@ func (c *Call) topicToChange(a auth.Action, name string) (metastore.Topic, error
 	if err := c.admitChange(); err != nil {
 		return metastore.Topic{}, err
 	}
-	c.named = append(c.named, name)
 	t, err := c.b.queue.Topic(name)
 	if err != nil {
 		return t, err

@@ -23,6 +23,7 @@ type Error struct {
 	// Outcome is set by [Classify]. Only an error with a front's own code sets it beforehand.
 	Outcome    Outcome
 	Text       string         // for the client
+	Parts      phrase.Phrase  // of Text, unless they are plain; set by [Call.Explain]
 	RetryAfter time.Duration  // 0 if the broker has no advice
 	Fields     map[string]any // details for the client
 	Cause      error          // never sent
@@ -33,7 +34,7 @@ func Errorf(code Code, format string, args ...any) *Error {
 	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
 }
 
-// Phrasef is like [Errorf], for a text that names fields as for [phrase.Sprintf].
+// Phrasef is like [Errorf], for a text that names fields or other topics as for [phrase.Sprintf].
 func Phrasef(code Code, format string, args ...any) *Error {
 	err := phrase.Errorf(format, args...)
 	return &Error{Code: code, Text: err.Error(), Cause: err}
@@ -52,7 +53,7 @@ var (
 )
 
 // Explain is [Classify] for an error of this call. It also considers how far the call got, and
-// hides the names that the user may not see. topic is the topic that the request is about, if any.
+// reveals the names that the user may see. topic is the topic that the request is about, if any.
 func (c *Call) Explain(err error, topic string) Error {
 	e := Classify(err)
 	if e.Code == CodeTopicFull {
@@ -67,28 +68,18 @@ func (c *Call) Explain(err error, topic string) Error {
 		e.Outcome = OutcomeUnknown
 	}
 
-	// A denial names only topics that the client has named itself.
-	changeFailed := c.Changing() && e.Code != CodePermissionDenied
-	if changeFailed || isConflict(e.Code) {
-		e.Text = c.hideNames(e.Text, err, topic)
+	parts := phrase.Of(e.Text, e.Cause).Reveal(c.MaySee)
+	e.Text, e.Parts = parts.String(), nil
+	if !parts.IsPlain() {
+		e.Parts = parts
 	}
 	return e
-}
-
-// isConflict reports whether a code describes a conflict with the state of topics or users.
-func isConflict(code Code) bool {
-	switch code {
-	case CodeTopicExists, CodeUserExists, CodeNameClash, CodeTopicChanged, CodeNotTracked,
-		CodeNoDeadLetterTopic, CodeTargetNotFound, CodeQuotaExceeded, CodeConflict:
-		return true
-	}
-	return false
 }
 
 // Classify returns the code and the outcome of err, which must not be nil, and a text without
 // internal details.
 func Classify(err error) Error {
-	err = refusalError(ownerError(err))
+	err = refusalError(ownerError(clashError(err)))
 	var e Error
 	if own, ok := errors.AsType[*Error](err); ok {
 		e = *own
@@ -116,8 +107,7 @@ func Classify(err error) Error {
 // grows with each round of escaping, and no limit covers the response that would hold it.
 const maxErrorText = 16 << 10
 
-// shorten cuts a text to maxErrorText. It cuts between words, because hideNames would not recognize
-// a part of a name.
+// shorten cuts a text to maxErrorText. It cuts between words.
 func shorten(text string) string {
 	if len(text) <= maxErrorText {
 		return text
@@ -283,6 +273,18 @@ func ownerError(err error) error {
 		return errOwnerSilent
 	}
 	return err
+}
+
+// clashError marks the name of the topic that a new name clashes with, and passes other errors
+// through. The metastore's own text is for the library, which has no users.
+func clashError(err error) error {
+	clash, ok := errors.AsType[*metastore.CaseClashError](err)
+	if _, explained := errors.AsType[*Error](err); !ok || explained {
+		return err
+	}
+	existing := fmt.Sprintf("the existing topic %q", clash.Existing)
+	return Phrasef(CodeNameClash, "topic %q differs only in letter case from %v",
+		clash.Name, phrase.About(clash.Existing, existing, "an existing topic"))
 }
 
 // RemoteError gives an error from package remote its code and details, and passes other errors

@@ -1,16 +1,15 @@
 package broker
 
 import (
-	"errors"
-	"regexp"
-
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/server/broker/auth"
 )
 
 // A user can read a topic without being allowed to read its parent, its children, its dead-letter
-// topic or the sources of its dead letters. Their names are left out of responses.
+// topic or the sources of its dead letters. Their names are left out of a response's fields. A
+// text has them as parts of a phrase, which only [Call.Say] and [Call.Explain] reveal.
 
 // MaySee reports whether the user may learn the name of a topic or of a remote child.
 func (c *Call) MaySee(name string) bool { return c.maySeeIn(c.b.state(), name) }
@@ -45,36 +44,5 @@ func (c *Call) HideSource(d *engine.Delivery) *engine.Delivery {
 	return &hidden
 }
 
-var topicWord = regexp.MustCompile(`[A-Za-z0-9._-]+`)
-
-// hideNames replaces the names that the user may not see in the text of err. Lower layers know
-// nothing of grants, and name the topics that are linked to the request's topics.
-func (c *Call) hideNames(text string, err error, topic string) string {
-	if !c.b.Secured() {
-		return text
-	}
-	s := c.b.state()
-
-	// Only related names are replaced. Any other word that happens to be a topic's name would
-	// reveal, by being replaced, that the topic exists.
-	related := map[string]bool{}
-	if clash, ok := errors.AsType[*metastore.CaseClashError](err); ok {
-		related[clash.Existing] = true
-	}
-	for _, name := range append(c.named, topic) {
-		related[s.Parent(name)] = true
-		if link, ok := s.RemoteChild(name); ok {
-			related[link.Parent] = true
-		}
-		for _, link := range s.Children(name) {
-			related[link.Child] = true
-		}
-	}
-
-	return topicWord.ReplaceAllStringFunc(text, func(word string) string {
-		if related[word] && !c.maySeeIn(s, word) {
-			return "(hidden)"
-		}
-		return word
-	})
-}
+// Say returns a text for the user, with the names that the user may see.
+func (c *Call) Say(p phrase.Phrase) string { return p.Reveal(c.MaySee).String() }

@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 )
 
 // This file enforces B7. A request can drop open messages as a side effect in two ways: it cuts a
@@ -50,10 +51,7 @@ func (c *Call) refuseToAbandon(behind []fanout.Child, done string) error {
 	for _, child := range behind {
 		lag += child.Lag
 		complete = complete && child.Complete
-		subject := "a child"
-		if c.MaySee(child.Child) {
-			subject = "child " + child.Child
-		}
+		subject := c.Say(phrase.About(child.Child, "child "+child.Child, "a child"))
 		problems = append(problems, subject+" "+describeLag(&child))
 	}
 	e := lossError("nothing was %s: %s; then retry, or use {force} to abandon them",

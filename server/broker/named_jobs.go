@@ -14,19 +14,10 @@ func (c *Call) FindJobs(topic, id string, key []byte) (cluster.Findings, error) 
 	if err := c.admitList(topic, pageMemory); err != nil {
 		return cluster.Findings{}, err
 	}
-	mayRead := func(other string) bool {
-		c.named = append(c.named, other)
-		return c.May(auth.Consume, other, "")
-	}
-	found, err := c.b.queue.FindJobs(cluster.FindRequest{
+	mayRead := func(other string) bool { return c.May(auth.Consume, other, "") }
+	return c.b.queue.FindJobs(cluster.FindRequest{
 		Topic: topic, ID: id, Key: key, MayRead: mayRead, Interrupted: c.interrupted,
 	})
-	// The texts may name a parent or its children.
-	found.Searched = c.hideNames(found.Searched, nil, topic)
-	for i, gap := range found.Gaps {
-		found.Gaps[i].Text = c.hideNames(gap.Text, nil, topic)
-	}
-	return found, err
 }
 
 // interrupted returns the reason, if any, why a long search must end.

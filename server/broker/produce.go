@@ -460,7 +460,7 @@ func (b *Broker) rejectDelayChild(topic string) error {
 		return nil
 	}
 	b.countProduceRefused(topic, "delayed_child")
-	return Errorf(CodeConflict, "%s is a delay child; produce to %s", topic, parent)
+	return Phrasef(CodeConflict, "%s is a delay child; produce to %v", topic, phrase.Topic(parent))
 }
 
 // needsTracked reports whether a client's message has anything that a plain topic cannot store.

@@ -6,6 +6,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/internal/metastore"
+	"narad/internal/phrase"
 	"narad/server/broker/auth"
 )
 
@@ -135,6 +136,6 @@ func (c *Call) RefuseRemoteChild(link metastore.ParentLink) error {
 	if c.authorized && c.action == auth.Produce {
 		c.b.countProduceRefused(link.Parent, "remote_child")
 	}
-	return Errorf(CodeConflict, "%s is a remote child of %s; its messages are in another cluster",
-		link.Child, link.Parent)
+	return Phrasef(CodeConflict, "%v is a remote child of %v; its messages are in another cluster",
+		phrase.Topic(link.Child), phrase.Topic(link.Parent))
 }

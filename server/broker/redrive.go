@@ -28,7 +28,6 @@ func (c *Call) admitRedrive(r *engine.RedriveRequest) error {
 		if err := c.Require(auth.Produce, r.To, ""); err != nil {
 			return err
 		}
-		c.named = append(c.named, r.To)
 		if err := c.admitDirect(r.To); err != nil {
 			return err
 		}

@@ -204,7 +204,7 @@ func lookUp(c *broker.Call, name string) (*existing, bool) {
 	if link, attached := s.Link(t.parent, name); attached {
 		t.delayMs = link.DelayMs
 		if !c.MaySee(t.parent) {
-			t.parent = "(hidden)"
+			t.parent = phrase.Hidden
 		}
 	}
 	latest, _ := s.LatestSchema(name)
@@ -269,7 +269,7 @@ func (d *declaration) explain(c *broker.Call, err error) error {
 		e = d.missingLink(keyDeadLetter)
 	case cause.Code == broker.CodeTopicNotFound && d.find(keyParent).line > 0:
 		e = d.missingLink(keyParent)
-	case cause.Code == broker.CodeSchemaRejected && phrase.Split(cause.Text, err) == nil:
+	case cause.Code == broker.CodeSchemaRejected && cause.Parts == nil:
 		e = d.errorAt(d.find(keySchema).line, "%s", cause.Text)
 	default:
 		e = d.blame(cause.Text, err)

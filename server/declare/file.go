@@ -251,7 +251,7 @@ var suspects = []struct {
 // the file's words, and has the line of the first setting at fault, or else the declaration's.
 func (d *declaration) blame(text string, err error) *broker.Error {
 	var keys []string
-	if phrase.Split(text, err) != nil {
+	if !phrase.Of(text, err).IsPlain() {
 		text = terms.Spell(phrase.In(err), func(part phrase.Part) string {
 			if part.Topic != "" || topicRows[terms.Key(part)] == nil {
 				return part.Text

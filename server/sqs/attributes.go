@@ -220,6 +220,7 @@ func (x *exchange) attributesOf(t *metastore.Topic) map[string]string {
 // redrivePolicyOf returns the policy as it was set, unless the native API has changed it since.
 func (x *exchange) redrivePolicyOf(t *metastore.Topic) string {
 	stored, _ := t.Properties.Get(redrivePolicyName)
+	// visible: the caller has checked that.
 	text := strings.ReplaceAll(stored, targetPlaceholder, ":"+t.DeadLetterTopic+`"`)
 	p, _ := parseRedrivePolicy(text)
 	if p.target == t.DeadLetterTopic && p.maxReceives == int(t.MaxDeliveries) {
