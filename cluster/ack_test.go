@@ -212,47 +212,7 @@ func TestAckToUnavailableOwner(t *testing.T) {
 	})
 }
 
-// A durable lease outlasts its leader, so a client must not use up its retries during a failover.
-func TestAckOfDurableLeaseWaitsForFailover(t *testing.T) {
-	ack := private.Action{Op: private.OpAck}
-	for name, settle := range map[string]func(*node.Node, *engine.Delivery) error{
-		"single": func(n *node.Node, d *engine.Delivery) error { return n.Apply("a", d.Handle, ack) },
-		"batch": func(n *node.Node, d *engine.Delivery) error {
-			return n.ApplyBatch("a", []inflight.Handle{d.Handle}, ack)[0]
-		},
-		"receipt": func(n *node.Node, d *engine.Delivery) error {
-			del := private.ReceiptAction{Receipt: d.Durable.Receipt, Delete: true}
-			return n.ApplyReceipts("a", []private.ReceiptAction{del})[0]
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
-				spec := engine.TopicSpec{Name: "a", Partitions: 3, Visibility: time.Hour}
-				spec.Replicas, spec.DurableLeases = 3, true
-				c.Members[0].Create(spec)
-				c.Sleep(10 * time.Second) // for the preferred leaders
-				leader, front := c.Owner("a", 0), c.Owner("a", 1)
-				leader.Produce("a", 0, "x")
-				d, err := leader.Consume("a", 0, time.Second)
-				require.NoError(t, err)
-				c.Sleep(time.Second)
-
-				leader.Kill()
-				front.Do(func(n *node.Node) {
-					began := c.World.Now()
-					require.ErrorIs(t, settle(n, d), private.ErrOwnerSilent)
-					require.Less(t, c.World.Now().Sub(began), cluster.AckBudget)
-					c.Sleep(100 * time.Millisecond) // the successor loads the leases
-					began = c.World.Now()
-					require.NoError(t, settle(n, d))
-					require.Less(t, c.World.Now().Sub(began), cluster.AckBudget/2)
-				})
-			})
-		})
-	}
-}
-
-// Nor must a pinned consume or a replay, which can be repeated at the successor.
+// A pinned consume or a replay is repeated at the successor of a dead leader.
 func TestPinnedRequestFollowsFailover(t *testing.T) {
 	for name, read := range map[string]func(*node.Node) (*engine.Delivery, error){
 		"replay": func(n *node.Node) (*engine.Delivery, error) { return n.Replay("a", 0, 0) },

@@ -12,7 +12,7 @@ import (
 // FWD-08: nobody waits for a confirmation, so nobody withdraws it when its time is up.
 func TestExpiredAckIsNotSent(t *testing.T) {
 	q := &ackQueue{node: &Node{env: env.OS()}}
-	g := q.add([]wire.Ack{{}})
+	g := q.add([]wire.Ack{{}}, AckBudget)
 	g.deadline = q.node.env.Now()
 	require.Empty(t, q.passSlot())
 	require.Equal(t, []error{errAckNotSent}, g.wait())
@@ -22,7 +22,7 @@ func TestExpiredAckIsNotSent(t *testing.T) {
 func TestAckIsGivenUpOnce(t *testing.T) {
 	events := 0
 	q := &ackQueue{node: &Node{env: env.OS(), opts: Options{Listener: func(Event) { events++ }}}}
-	g := q.add([]wire.Ack{{}})
+	g := q.add([]wire.Ack{{}}, AckBudget)
 	require.True(t, g.withdraw())
 	require.True(t, g.withdraw())
 	require.Equal(t, 1, events)

@@ -50,9 +50,10 @@
 // # Reading order
 //
 // node.go assembles the parts. A message passes through produce.go, commit.go, consume.go and
-// ack.go. follow.go waits for metadata changes to reach the nodes. heartbeat.go and controller.go
-// are the member's and the leader's side of membership. planner.go decides which partitions move,
-// and decommission.go removes members. health.go decides readiness.
+// ack.go. handover.go waits for the next owner of a partition, and follow.go for metadata changes
+// to reach the nodes. heartbeat.go and controller.go are the member's and the leader's side of
+// membership. planner.go decides which partitions move, and decommission.go removes members.
+// health.go decides readiness.
 //
 // For replicated topics, seats.go decides which members hold each group, groups.go runs the groups,
 // machine.go connects them to the engine, and leaders.go routes requests to their leaders.

@@ -11,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/private"
+	"narad/internal/metastore"
 )
 
 // Originals returns, for each message of a batch, the stored message that represents it: the
@@ -22,6 +23,22 @@ func (n *Node) Originals(messages []engine.Message) ([]private.Placed, error) {
 	if err != nil {
 		return nil, err
 	}
+	originals, err := n.originalsIn(&t, messages)
+	// A new owner learns of the originals from a repeat of the produce, which stores nothing.
+	if err != nil && !n.SingleNode() && n.ProduceBatch(t.Name, messages) == nil {
+		originals, err = n.originalsIn(&t, messages)
+	}
+	if err != nil {
+		// The messages are stored. The cause is not wrapped, because a caller could mistake it for
+		// a refusal of the produce.
+		return nil, private.OutcomeUnknown(fmt.Errorf("%w: the messages are stored, but their "+
+			"partition has not confirmed their order: %v", engine.ErrUnavailable, err))
+	}
+	return originals, nil
+}
+
+// originalsIn asks the owner of each message's partition.
+func (n *Node) originalsIn(t *metastore.Topic, messages []engine.Message) ([]private.Placed, error) {
 	byPartition := map[int32][]int{}
 	for i := range messages {
 		partition := engine.PartitionOfKey(messages[i].Key, t.Partitions)
@@ -36,10 +53,7 @@ func (n *Node) Originals(messages []engine.Message) ([]private.Placed, error) {
 		}
 		found, err := n.askOriginals(&q)
 		if err != nil {
-			// The messages are stored. The cause is not wrapped, because a caller could mistake it
-			// for a refusal of the produce.
-			return nil, private.OutcomeUnknown(fmt.Errorf("%w: the messages are stored, but their "+
-				"partition has not confirmed their order: %v", engine.ErrUnavailable, err))
+			return nil, err
 		}
 		for k, i := range byPartition[partition] {
 			originals[i] = private.Placed(found.Items[k])

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
@@ -21,10 +22,20 @@ import (
 // its actions in order. A result is as for [engine.Engine.ChangeVisibility], also for a deletion,
 // or ErrUnavailable or ErrOwnerSilent as for [Node.ApplyFor]. The actions must agree in LiveOnly.
 func (n *Node) ApplyReceipts(topic string, actions []private.ReceiptAction) []error {
-	results := make([]error, len(actions))
-	before := n.State()
-	byOwner := n.groupReceipts(topic, actions, results)
 	deadline := n.env.Now().Add(AckBudget)
+	results := n.tryReceipts(topic, actions, AckBudget)
+	n.followOwners(topic, results, deadline, func(indexes []int, budget time.Duration) []error {
+		return n.tryReceipts(topic, pick(actions, indexes), budget)
+	})
+	return results
+}
+
+// tryReceipts applies actions at the owners that this node knows.
+func (n *Node) tryReceipts(
+	topic string, actions []private.ReceiptAction, budget time.Duration,
+) []error {
+	results := make([]error, len(actions))
+	byOwner := n.groupReceipts(topic, actions, results)
 	calling := n.env.NewGroup()
 	for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
 		if owner == n.ID() {
@@ -32,7 +43,7 @@ func (n *Node) ApplyReceipts(topic string, actions []private.ReceiptAction) []er
 		}
 		calling.Go("receipts", func() {
 			for indexes := range slices.Chunk(byOwner[owner], wire.MaxAcks) {
-				n.forwardReceipts(owner, topic, actions, indexes, results)
+				n.forwardReceipts(owner, topic, actions, indexes, results, budget)
 			}
 		})
 	}
@@ -44,9 +55,6 @@ func (n *Node) ApplyReceipts(topic string, actions []private.ReceiptAction) []er
 		results[i] = local[k].Wait()
 	}
 	calling.Wait()
-	for i, err := range results {
-		n.awaitFailover(err, before, topic, actions[i].Receipt.Partition, deadline)
-	}
 	return results
 }
 
@@ -87,6 +95,7 @@ func (n *Node) groupReceipts(
 // forwardReceipts sends the actions at indexes to their owner, and stores their results.
 func (n *Node) forwardReceipts(
 	owner, topic string, actions []private.ReceiptAction, indexes []int, results []error,
+	budget time.Duration,
 ) {
 	request := wire.Receipts{Topic: topic, LiveOnly: actions[0].LiveOnly}
 	for _, i := range indexes {
@@ -97,7 +106,7 @@ func (n *Node) forwardReceipts(
 		})
 	}
 	var reply wire.AckResults
-	call := rpc.Call{Peer: owner, Op: wire.OpReceipts, Body: &request, Budget: AckBudget}
+	call := rpc.Call{Peer: owner, Op: wire.OpReceipts, Body: &request, Budget: budget}
 	err := n.calls.Call(call, &reply)
 	if err == nil && len(reply.Results) != len(indexes) {
 		err = errors.New("the reply has the wrong number of results")

@@ -93,16 +93,16 @@ func (s *Service) forward(topic string, partition int32, there func(owner string
 	if !errors.Is(err, private.ErrOwnerSilent) {
 		return err
 	}
-	if s.AwaitSuccessor(state, topic, partition, s.env.Now().Add(forwardBudget)) {
+	if s.awaitSuccessor(state, topic, partition, s.env.Now().Add(forwardBudget)) {
 		return private.ErrElsewhere
 	}
 	return err
 }
 
-// AwaitSuccessor waits until a replicated partition has a later leader than in before, and reports
+// awaitSuccessor waits until a replicated partition has a later leader than in before, and reports
 // whether that happened by the deadline. For any other partition it returns false at once. A
 // client's retries would all be spent within a fraction of a failover.
-func (s *Service) AwaitSuccessor(
+func (s *Service) awaitSuccessor(
 	before *metastore.State, topic string, partition int32, deadline env.Instant,
 ) bool {
 	was := before.Placement(topic).Of(partition)

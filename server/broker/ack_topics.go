@@ -3,7 +3,7 @@ package broker
 import (
 	"errors"
 
-	"narad/engine/private"
+	"narad/engine"
 	"narad/inflight"
 )
 
@@ -61,7 +61,10 @@ func (c *Call) ackTopicAtOnce(topic string, leases []TopicLease) {
 	if len(handles) == 0 {
 		return
 	}
-	for i, err := range c.b.queue.ApplyBatch(topic, handles, private.Action{Op: private.OpAck}) {
+	for i, err := range c.b.queue.TryAckBatch(topic, handles) {
+		if c.b.clustered && errors.Is(err, engine.ErrUnavailable) {
+			err = errAckAlone // there it waits for the partition's next owner
+		}
 		local[i].Err = ackError(err)
 	}
 }

@@ -54,6 +54,7 @@ type Messages interface {
 	CheckAction(topic string, a private.Action) error
 	ApplyFor(client cluster.Client, topic string, h inflight.Handle, a private.Action) error
 	ApplyBatch(topic string, handles []inflight.Handle, a private.Action) []error
+	TryAckBatch(topic string, handles []inflight.Handle) []error
 	ApplyReceipts(topic string, actions []private.ReceiptAction) []error
 	Count(topic string) (engine.Counts, error)
 	Undispatched(topic string) bool

@@ -107,6 +107,10 @@ func (t tap) ApplyBatch(topic string, handles []inflight.Handle, a private.Actio
 	return slices.Clone(t.reach(topic).settle(handles, a))
 }
 
+func (t tap) TryAckBatch(topic string, handles []inflight.Handle) []error {
+	return t.ApplyBatch(topic, handles, private.Action{Op: private.OpAck})
+}
+
 func (t tap) ApplyReceipts(topic string, actions []private.ReceiptAction) []error {
 	return slices.Clone(t.reach(topic).apply(actions))
 }

@@ -184,7 +184,7 @@ func (q *Queue) ackAmongTopics(topic string, handles []inflight.Handle, apply fu
 	c.parsed(json.Unmarshal(c.Bytes(), &got))
 	c.same("the number of results", len(got.Results), len(acks))
 	for i, r := range got.Results {
-		if i == 0 || results == nil {
+		if i == 0 || results == nil || !q.SingleNode() && errors.Is(results[i-1], engine.ErrUnavailable) {
 			c.same("the status of a refused ack", r.Status, http.StatusPreconditionFailed)
 		} else {
 			c.checkStatus(r.Status, r.Outcome, results[i-1], http.StatusNoContent)

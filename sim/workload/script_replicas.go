@@ -12,6 +12,7 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/ledger"
+	"narad/inflight"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/model"
@@ -36,15 +37,46 @@ func (r *replicasRun) handOver() {
 	}
 	for r.sweep() {
 	}
+	endAcks := r.ackThroughout(n)
 	if !n.stopGracefully() || n.lingers() {
 		r.fail("INV-10", "%s did not stop gracefully within a minute", n)
 	}
+	endAcks()
 	for end := r.e.Now().Add(6 * time.Second); r.e.Now() < end; r.e.Sleep(400 * time.Millisecond) {
 		_ = r.anyNode().produceOnce(r.draft(r.plan.Topics[0].Name)) // the history has the outcome
 	}
 	r.drain()
 	r.awaitReady()
 	r.awaitComplete()
+}
+
+// ackThroughout sends acks for all partitions to a node other than the one that is about to stop,
+// until end is called. None may be refused for lack of a leader (REP-04). Their handles are forged,
+// so that the messages stay as they are.
+func (r *replicasRun) ackThroughout(stopping *node) (end func()) {
+	if !r.plan.Cluster.Prompt {
+		return func() {}
+	}
+	front := pick(r.w, slices.DeleteFunc(r.present(), func(n *node) bool { return n == stopping })...)
+	topic := r.plan.Topics[0]
+	ended := false
+	acking := r.e.NewGroup()
+	for partition := range int32(topic.Partitions) {
+		h := r.forge(inflight.Handle{Partition: partition})
+		acking.Go("acks", func() {
+			for ; !ended; r.e.Sleep(r.duration(time.Millisecond, 20*time.Millisecond)) {
+				front.call("settle", 20*time.Second, func(*engine.Internals) {
+					if err := front.member.Ack(topic.Name, h); isUnavailable(err) {
+						r.fail("REP-04", "%s refused an ack while %s handed over: %v", front, stopping, err)
+					}
+				})
+			}
+		})
+	}
+	return func() {
+		ended = true
+		acking.Wait()
+	}
 }
 
 // losePower has the replicas fail to save some acks at first, lets their disks recover, and then
