@@ -2,6 +2,7 @@ package compattest
 
 import (
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -104,6 +105,10 @@ func writeWithServer(t *testing.T, binary, dir string, nodes int, kill bool) {
 	w.addTopics()
 	w.addFamily(target, authority)
 	w.addQueues()
+	if strings.Contains(w.help, "--schedule") {
+		w.addSchedules()
+		w.addWithoutWorkers()
+	}
 	for i := range nodes {
 		// With one partition each, they go to different nodes, and no message can be rerouted.
 		settings := object{"tracked": true, "partitions": 1}
@@ -113,10 +118,13 @@ func writeWithServer(t *testing.T, binary, dir string, nodes int, kill bool) {
 		w.create(fmt.Sprint("undispatched-", i), settings)
 	}
 	w.recordTopics()
+	name, password, _ := strings.Cut(admin, ":")
+	asAdmin := []string{binary, "-s", first.URL(), "-u", name, "-p", password}
 	if strings.Contains(w.help, "\n  message ") && strings.Contains(run(t, dir, binary, "message", "--help"), "export") {
-		name, password, _ := strings.Cut(admin, ":")
-		run(t, dir, binary, "message", "export", exportedTopic, "-o", exportFile,
-			"-s", first.URL(), "-u", name, "-p", password)
+		run(t, dir, append(asAdmin, "message", "export", exportedTopic, "-o", exportFile)...)
+	}
+	if strings.Contains(w.help, "\n  backup ") {
+		run(t, dir, append(asAdmin, "backup", backupDir)...)
 	}
 
 	end := (*testcluster.Node).Stop
@@ -384,6 +392,51 @@ func (w *writer) addFamily(target *testcluster.Node, authority string) {
 	w.keep(admin, "GET /v1/remotes/offsite?nodes=false", nil)
 }
 
+// addSchedules creates a topic whose schedule has yet to run, and one whose schedule has run once.
+// Neither is due again for months.
+func (w *writer) addSchedules() {
+	yearly := func(at time.Time) string {
+		return fmt.Sprintf("%d %d %d %d *", at.Minute(), at.Hour(), at.Day(), at.Month())
+	}
+	w.create("scheduled", object{
+		"tracked": true, "schedule": yearly(time.Now().Add(100 * day)), "time_zone": "Europe/Berlin",
+		"schedule_payload": payloadOf("not yet"),
+	})
+	due := time.Now().UTC().Add(5 * time.Second).Truncate(time.Minute).Add(time.Minute)
+	w.create("scheduled-ran", object{
+		"tracked": true, "schedule": yearly(due), "schedule_payload": payloadOf("ran"),
+	})
+	w.Open["scheduled-ran"][payloadOf("ran")] = object{"state": "ready"}
+	await(w.t, 2*time.Minute, func() error {
+		if w.do("GET /v1/topics/scheduled-ran", nil)["last_run"] == nil {
+			return errors.New("the schedule has not run")
+		}
+		return nil
+	})
+}
+
+// addWithoutWorkers creates tracked topics that have never had a consume, beside relatives that
+// have. 071e1f0d marks them in its metadata as holding only copies, which later builds must ignore.
+func (w *writer) addWithoutWorkers() {
+	tracked := func() object { return object{"tracked": true} }
+	childOf := func(parent string) object { return object{"tracked": true, "parent": parent} }
+	w.create("unworked-parent", tracked())
+	w.create("worked-child", childOf("unworked-parent"))
+	w.create("worked-parent", tracked())
+	w.create("unworked-child", childOf("worked-parent"))
+	w.create("unworked-restored", object{"tracked": true, "backup_ms": time.Now().UnixMilli()})
+	w.do("GET /v1/topics/worked-child/consume", nil)
+	w.do("GET /v1/topics/worked-parent/consume", nil)
+
+	for i := range 4 {
+		for _, topic := range []string{"unworked-parent", "worked-parent", "unworked-restored"} {
+			w.produce(topic, fmt.Sprint("waiting-", i), fmt.Sprint("key=", i))
+		}
+	}
+	w.Open["worked-child"] = w.Open["unworked-parent"]
+	w.Open["unworked-child"] = w.Open["worked-parent"]
+}
+
 // addQueues creates a standard and a FIFO queue, each with a dead-letter queue.
 func (w *writer) addQueues() {
 	for _, suffix := range []string{"", ".fifo"} {
@@ -444,6 +497,13 @@ func (w *writer) recordTopics() {
 		}
 		name := topic["name"].(string)
 		w.keep(admin, "GET /v1/topics/"+name+"/schema", nil)
+		if topic["schedule"] != nil {
+			described := w.do("GET /v1/topics/"+name, nil)
+			w.Exchanges = append(w.Exchanges, exchange{
+				User: admin, Request: "GET /v1/topics/" + name,
+				Response: object{"last_run": described["last_run"], "next_run": described["next_run"]},
+			})
+		}
 		await(w.t, testcluster.Timeout, func() error { return w.recordMessages(name, topic) })
 	}
 }
