@@ -168,6 +168,8 @@ type PageOptions struct {
 	// finished. Each is shown as if it had never been delivered. The filter must name the
 	// partition.
 	StoredFrom *int64
+	// OpenFrom, unless 0, is like StoredFrom for the open messages only.
+	OpenFrom int64
 }
 
 // MessagePage has open messages, by partition and then by offset. The server works on it for about
@@ -183,6 +185,9 @@ type MessagePage struct {
 	// Omissions has a sentence for each cause of missing messages that Unavailable does not name:
 	// corrupt records, and nodes that may still hold some. It needs [PageOptions.Complete].
 	Omissions []string
+	// Vacant has the offsets that a complete list with [PageOptions.StoredFrom] has passed over
+	// because they never had a message of their own, but for example a duplicate.
+	Vacant []int64
 }
 
 // UnavailablePartition is a partition whose messages are missing from a list. As an error, it
@@ -192,6 +197,8 @@ type UnavailablePartition struct {
 	Reason    string `json:"error"`
 	// Arriving is set if the list lacks only messages that are in a spill log or in the parent.
 	Arriving bool `json:"arriving"`
+	// Spilled is set beside Arriving if some of them are in a spill log of this very partition.
+	Spilled bool `json:"spilled"`
 }
 
 func (p UnavailablePartition) Error() string {
@@ -222,13 +229,14 @@ func (p *MessagePage) decode(a response) error {
 		Next          string                 `json:"next_page_token"`
 		UnknownErrors int                    `json:"unknown_errors"`
 		Omissions     []string               `json:"omissions"`
+		Vacant        []int64                `json:"vacant_offsets"`
 	}
 	if unmarshalMessages(a.body, &w) != nil || w.Messages == nil {
 		return errForeign
 	}
 	*p = MessagePage{
 		Messages: make([]OpenMessage, len(w.Messages)), Unavailable: w.Unavailable, Progress: w.Progress,
-		Next: w.Next, UnknownErrors: w.UnknownErrors, Omissions: w.Omissions,
+		Next: w.Next, UnknownErrors: w.UnknownErrors, Omissions: w.Omissions, Vacant: w.Vacant,
 	}
 	for i := range w.Messages {
 		if err := p.Messages[i].fromWire(&w.Messages[i]); err != nil {
@@ -256,6 +264,9 @@ func (c *Client) ListMessages(
 	}
 	if o.StoredFrom != nil {
 		q.add("stored_from", strconv.FormatInt(*o.StoredFrom, 10))
+	}
+	if o.OpenFrom != 0 {
+		q.add("open_from", strconv.FormatInt(o.OpenFrom, 10))
 	}
 	if o.Limit != 0 {
 		q.add("limit", strconv.Itoa(o.Limit))

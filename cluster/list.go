@@ -43,8 +43,9 @@ type ListRequest struct {
 	// Complete makes the pages report every reason why they may lack a message that was accepted
 	// before the list began. The first page can then take several seconds.
 	Complete bool
-	// StoredFrom, if set, lists the messages of Partition from that offset on, settled or not.
-	StoredFrom *int64
+	// From is the offset in Partition at which the list begins. Stored adds the settled messages.
+	From   int64
+	Stored bool
 }
 
 // MessagePage has open messages, sorted by partition and then by offset. A page may be empty and
@@ -64,6 +65,9 @@ type MessagePage struct {
 	// ParentPartitions has the partition of the topic's parent for each source in the origins of
 	// its copies. Their sequence numbers are offsets there. It too needs [ListRequest.Complete].
 	ParentPartitions map[uint32]int32
+	// Vacant is [private.ListResult.Vacant] in a complete list of stored messages. It is empty
+	// while a member is below [metastore.LevelInstants].
+	Vacant []int64
 }
 
 // SkippedPartition is a partition whose messages are partly or wholly missing from a list.
@@ -74,6 +78,9 @@ type SkippedPartition struct {
 
 // Arriving reports whether the list lacks only messages that have not reached the partition.
 func (s SkippedPartition) Arriving() bool { return s.Err == errSpilled || s.Err == errUncopied }
+
+// Spilled reports whether some of those are in a spill log of the partition itself.
+func (s SkippedPartition) Spilled() bool { return s.Err == errSpilled }
 
 // listCursor is the content of a page token.
 type listCursor struct {
@@ -120,6 +127,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 	if r.Complete {
 		page.ParentPartitions = n.parentPartitions(r.Topic)
 	}
+	vacancies := r.Stored && r.Complete && n.State().Knows(metastore.LevelInstants) == nil
 	failed := failedOwners{}
 	var spent, waited time.Duration
 	size := 0
@@ -129,7 +137,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		part, err := n.listAt(at, failed, private.ListQuery{
 			From: c.next, End: cmp.Or(c.end, math.MaxInt64),
 			Filter: r.Filter, Limit: r.Limit - len(page.Messages), Whole: r.Whole, Complete: r.Complete,
-			Settled: r.StoredFrom != nil, Origins: page.ParentPartitions != nil,
+			Settled: r.Stored, Origins: page.ParentPartitions != nil, Vacancies: vacancies,
 		})
 		if waited < ownerWait && n.expectsNewOwner(at, err) {
 			n.env.Sleep(ownerPoll)
@@ -145,6 +153,7 @@ func (n *Node) ListMessages(r ListRequest) (page MessagePage, err error) {
 		for i := range part.Messages {
 			size += part.Messages[i].Bytes()
 		}
+		page.Vacant = append(page.Vacant, part.Vacant...)
 		page.UnknownErrors += part.UnknownErrors
 		if part.Corrupt > 0 {
 			page.Omissions = append(page.Omissions, phrase.Sprintf(
@@ -232,10 +241,7 @@ func (n *Node) beginPage(r ListRequest) (c listCursor, first, end int32, err err
 			engine.ErrInvalid, first, t.Name, t.Partitions-1)
 	}
 	if r.Token == "" {
-		c = listCursor{incarnation: t.ID, partition: first}
-		if r.StoredFrom != nil {
-			c.next = *r.StoredFrom
-		}
+		c = listCursor{incarnation: t.ID, partition: first, next: r.From}
 		if r.Complete {
 			c.takeovers = n.takeovers(r.Topic)
 		}

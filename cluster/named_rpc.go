@@ -165,11 +165,14 @@ func (m *listCall) Fields(c *wire.Codec) {
 	if c.More(m.Settled || m.Origins) {
 		wire.Bool(c, &m.Settled)
 	}
-	if c.More(m.Settled && m.Deletions || m.Origins) {
+	if c.More(m.Settled && (m.Deletions || m.Vacancies) || m.Origins) {
 		wire.Bool(c, &m.Deletions)
 	}
-	if c.More(m.Origins) {
+	if c.More(m.Origins || m.Settled && m.Vacancies) {
 		wire.Bool(c, &m.Origins)
+	}
+	if c.More(m.Settled && m.Vacancies) {
+		wire.Bool(c, &m.Vacancies)
 	}
 }
 
@@ -180,7 +183,7 @@ func (m *listReply) Fields(c *wire.Codec) {
 	wire.Int(c, &m.End)
 	wire.Int(c, &m.UnknownErrors)
 	hasOrigin := func(m private.OpenMessage) bool { return !m.Origin.IsZero() }
-	withOrigins := slices.ContainsFunc(m.Messages, hasOrigin)
+	withOrigins := slices.ContainsFunc(m.Messages, hasOrigin) || len(m.Vacant) > 0
 	if c.More(m.Corrupt > 0 || len(m.Deleted) > 0 || withOrigins) {
 		wire.Int(c, &m.Corrupt)
 	}
@@ -192,6 +195,9 @@ func (m *listReply) Fields(c *wire.Codec) {
 			wire.Int(c, &m.Messages[i].Origin.Log)
 			wire.Int(c, &m.Messages[i].Origin.Seq)
 		}
+	}
+	if c.More(len(m.Vacant) > 0) {
+		wire.List(c, &m.Vacant, private.MaxNamed, wire.Int)
 	}
 }
 

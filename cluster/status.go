@@ -36,6 +36,7 @@ type Status struct {
 	Faulty         bool     // NotReady has a cause other than a full disk or a decommission
 	DiskFull       bool     // it is below its free-space floor
 	MoveRoom       int64    // see engine.Internals.MoveRoom
+	Compresses     bool     `json:",omitempty"` // it stores messages with a codec
 	Degraded       []string // see Node.Degraded
 	Refused        int      // partitions that it owns and cannot serve
 	FailedBeats    int64    // heartbeats since the last acknowledged one
@@ -85,6 +86,7 @@ func (n *Node) Status() Status {
 	status.Degraded = n.Degraded()
 	status.Refused = n.Engine.RefusedPartitions()
 	status.MoveRoom = n.Engine.MoveRoom()
+	status.Compresses = n.Engine.Compresses()
 
 	if n.Stalled() {
 		status.Work.Owes = true // unknown, because the report needs the disk

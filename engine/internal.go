@@ -113,6 +113,8 @@ type specInternals struct {
 	Replicas int
 	// Marks are those of the new topic. Whoever sets them must also clear them.
 	Marks metastore.Marks
+	// CreatedAt, unless 0, and ModifiedAt are those of a topic that is restored, in Unix seconds.
+	CreatedAt, ModifiedAt int64
 }
 
 type patchInternals struct {

@@ -89,6 +89,7 @@ type cursorBody struct {
 	HighWatermark int64  `json:"high_watermark"`
 	AckFrontier   int64  `json:"ack_frontier"` // the parent's own consumer frontier
 	State         string `json:"state"`
+	Starting      bool   `json:"starting,omitempty"`
 
 	*remote.Cursor // remote children only
 }
@@ -159,6 +160,7 @@ func (s *Server) childBodyOf(c *fanout.Child) childBody {
 			HighWatermark: p.Of.End,
 			AckFrontier:   p.Of.Frontier,
 			State:         childState(b.Paused, p.Failing),
+			Starting:      p.Starting,
 		})
 	}
 	b.State = childState(b.Paused, failing)

@@ -75,8 +75,12 @@ func (s *Server) listMessages(x *exchange) error {
 		if i > 0 {
 			out = append(out, ',')
 		}
-		out = fmt.Appendf(out, `{"partition":%d,"error":%s,"arriving":%t}`,
+		out = fmt.Appendf(out, `{"partition":%d,"error":%s,"arriving":%t`,
 			skipped.Partition, encode(x.explain(skipped.Err).Text), skipped.Arriving())
+		if skipped.Spilled() {
+			out = append(out, `,"spilled":true`...)
+		}
+		out = append(out, '}')
 	}
 	out = append(out, ']')
 	if r.Complete {
@@ -85,6 +89,9 @@ func (s *Server) listMessages(x *exchange) error {
 			omissions = append(omissions, x.call.Say(omission))
 		}
 		out = fmt.Appendf(out, `,"omissions":%s`, encode(omissions))
+	}
+	if len(page.Vacant) > 0 {
+		out = fmt.Appendf(out, `,"vacant_offsets":%s`, encode(page.Vacant))
 	}
 	out = fmt.Appendf(out, `,"unknown_errors":%d,"progress":%.3f,"next_page_token":%s}`,
 		page.UnknownErrors, page.Progress, encode(page.Next))
@@ -101,7 +108,7 @@ func (x *exchange) listParams() (r cluster.ListRequest, err error) {
 	}
 	q = slices.DeleteFunc(q, func(p param) bool { return p == param{name: "page_token"} })
 	err = q.only("state", "key", "id", "source", "error", "partition",
-		"limit", "page_token", "payload", "complete", "stored_from")
+		"limit", "page_token", "payload", "complete", "stored_from", "open_from")
 	if err != nil {
 		return r, err
 	}
@@ -127,12 +134,17 @@ func (x *exchange) listParams() (r cluster.ListRequest, err error) {
 	if err != nil {
 		return r, err
 	}
-	if q.has("stored_from") {
-		from, err := strconv.ParseInt(text("stored_from"), 10, 64)
-		if err != nil || from < 0 || !q.has("partition") {
-			return r, badf("stored_from must be an offset, and needs a partition")
+	if r.Stored = q.has("stored_from"); r.Stored && q.has("open_from") {
+		return r, badf("give either stored_from or open_from")
+	}
+	for _, name := range []string{"stored_from", "open_from"} {
+		if !q.has(name) {
+			continue
 		}
-		r.StoredFrom = &from
+		r.From, err = strconv.ParseInt(text(name), 10, 64)
+		if err != nil || r.From < 0 || !q.has("partition") {
+			return r, badf("%s must be an offset, and needs a partition", name)
+		}
 	}
 	limit, err := q.count("limit", private.MaxNamed)
 	r.Partition, r.Limit = engine.Pin(partition), cmp.Or(limit, defaultPageSize)

@@ -258,7 +258,8 @@ paths:
         - {name: page_token, in: query, allowEmptyValue: true, schema: {type: string}}
         - {name: payload, in: query, schema: {type: string, enum: [whole]}, description: "Without it, each payload is cut to 128 bytes."}
         - {name: complete, in: query, schema: {type: boolean, default: false}, description: "Wait for every node to pass on what it has accepted, and report `omissions`. The first page can then take several seconds."}
-        - {name: stored_from, in: query, schema: {type: integer, format: int64}, description: "With `partition`, list its messages from this offset on, even finished ones, as if none had been delivered. An export finds the jobs of a delay child, and those that were redriven meanwhile, with this."}
+        - {name: stored_from, in: query, schema: {type: integer, format: int64}, description: "With `partition`, list its messages from this offset on, even finished ones, as if none had been delivered. An export finds the jobs of a delay child, and those that were handed on meanwhile, with this."}
+        - {name: open_from, in: query, schema: {type: integer, format: int64}, description: "With `partition`, list its open messages from this offset on."}
       responses:
         "200":
           description: Messages by partition and then by offset.
@@ -1172,6 +1173,7 @@ components:
         messages: {type: array, items: {$ref: "#/components/schemas/OpenMessage"}}
         unavailable_partitions: {type: array, items: {$ref: "#/components/schemas/SkippedPartition"}, description: The list lacks some or all of their messages.}
         omissions: {type: array, items: {type: string}, description: "With `complete`, a sentence for each other cause for which the list may lack a message: corrupt records, and nodes that may still hold some."}
+        vacant_offsets: {type: array, items: {type: integer, format: int64}, description: "With `complete` and `stored_from`, the offsets that never had a message of their own, but for example a duplicate. At any other that the list passes over, a message has been removed."}
         unknown_errors: {type: integer, description: "How many failed messages a search by `error` has passed over, because their error texts are not known."}
         progress: {type: number, description: "About how much of the topic is covered so far, from 0 to 1."}
         next_page_token: {type: string, description: Empty on the last page.}
@@ -1182,6 +1184,7 @@ components:
         partition: {type: integer}
         error: {type: string, description: Why it could not be asked.}
         arriving: {type: boolean, description: "The list lacks only messages that are still in a spill log or in the parent topic."}
+        spilled: {type: boolean, description: "Some of those are in a spill log of this very partition."}
     Findings:
       type: object
       required: [jobs, searched, gaps]
@@ -1607,7 +1610,7 @@ components:
         waiting_for: {type: string, enum: [concurrency, rate, key_concurrency, key_rate], description: "The setting that keeps all due messages waiting, if any."}
         parked_messages: {type: integer, format: int64, description: Spilled because the partition rejects commits.}
         pinned_bytes: {type: integer, format: int64, description: "With delete_acked, about how much of size_bytes is acked messages."}
-        pinned_by: {type: string, enum: [pending, unacked, child, move, dedup, ingress, parent, node, quorum, error], description: Why those are still stored.}
+        pinned_by: {type: string, enum: [pending, unacked, child, move, dedup, ingress, parent, node, quorum, backup, error], description: Why those are still stored.}
         pinned_node: {type: string, description: The other node that pinned_by refers to.}
         blocking_keys: {type: array, items: {$ref: "#/components/schemas/BlockingKey"}, description: "In an ordered topic, up to three keys with the longest queues."}
         waiting_keys: {type: array, items: {$ref: "#/components/schemas/WaitingKey"}, description: "In a fair topic, up to three keys with the most due messages."}
@@ -1742,6 +1745,7 @@ components:
             next_offset: {type: integer, format: int64}
             high_watermark: {type: integer, format: int64}
             ack_frontier: {type: integer, format: int64}
+            starting: {type: boolean, description: "The cursor is not running yet, and may be further than `next_offset`."}
     Pause:
       type: object
       properties:
@@ -1863,7 +1867,9 @@ components:
         draining: {type: boolean}
         not_ready: {type: string, description: "The reason, if the node is not ready."}
         faulty: {type: boolean, description: "That reason is neither a full disk nor a decommission."}
-        restoring: {type: boolean, description: "It refuses produces until `narad restore` has finished."}
+        restoring: {type: boolean, description: "It refuses produces and consumes until `narad restore` has finished."}
+        room_bytes: {type: integer, format: int64, description: "About how much more its disk can take. It is absent if unknown, and may be negative."}
+        compresses: {type: boolean, description: "It has a `storage.codec`."}
         degraded: {type: array, items: {type: string}}
         partitions_refused: {type: integer}
         groups: {type: array, items: {$ref: "#/components/schemas/GroupStatus"}}

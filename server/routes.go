@@ -39,7 +39,8 @@ func (s *Server) newMux() *http.ServeMux {
 // changesMetadata reports whether a route is neither a read nor part of the data plane.
 func changesMetadata(pattern string) bool {
 	dataPlane := slices.Contains(hotPatterns[:], pattern) || pattern == patternRedrive ||
-		strings.Contains(pattern, messagesPath) || strings.Contains(pattern, jobsPath)
+		strings.Contains(pattern, messagesPath) || strings.Contains(pattern, jobsPath) ||
+		strings.Contains(pattern, holdsPath)
 	return !dataPlane && !strings.HasPrefix(pattern, "GET ")
 }
 
@@ -77,7 +78,7 @@ func deleting(h handler) handler {
 func (s *Server) table() []route {
 	return slices.Concat(
 		s.nodeRoutes(), s.messageRoutes(), s.openMessageRoutes(), s.topicRoutes(), s.schemaRoutes(),
-		s.userRoutes(), s.childRoutes(), s.clusterRoutes(), s.remoteRoutes(),
+		s.userRoutes(), s.childRoutes(), s.clusterRoutes(), s.remoteRoutes(), s.backupRoutes(),
 	)
 }
 

@@ -29,6 +29,7 @@ type Child struct {
 type Progress struct {
 	Of *Partition
 	wire.ChildCursor
+	Starting bool // the cursor is not running yet, and so may be further than it seems
 }
 
 // Lag returns the number of records that the cursor has not passed.
@@ -38,10 +39,11 @@ func (p Progress) Lag() int64 { return max(p.Of.End-p.Next, 0) }
 func progressOf(link metastore.Link, p *Partition) Progress {
 	for _, c := range p.Cursors {
 		if c.Epoch == link.Epoch {
-			return Progress{p, c}
+			return Progress{Of: p, ChildCursor: c}
 		}
 	}
-	return Progress{p, wire.ChildCursor{Next: link.Start(p.Partition).Offset}}
+	start := wire.ChildCursor{Next: link.Start(p.Partition).Offset}
+	return Progress{Of: p, ChildCursor: start, Starting: true}
 }
 
 // lagFlush is how long Children waits for accepted messages to be dispatched. Without it, a lag of

@@ -51,6 +51,8 @@ type Report struct {
 	NotReady    string                     `json:"not_ready,omitempty"`
 	Faulty      bool                       `json:"faulty,omitempty"`
 	Restoring   bool                       `json:"restoring,omitempty"`
+	RoomBytes   int64                      `json:"room_bytes,omitempty"` // 0 if unknown
+	Compresses  bool                       `json:"compresses,omitempty"`
 	Degraded    []string                   `json:"degraded,omitempty"`
 	Refused     int                        `json:"partitions_refused,omitempty"`
 	Groups      []cluster.GroupStatus      `json:"groups,omitempty"`
@@ -118,6 +120,8 @@ func reportOf(v cluster.MemberView) Report {
 		NotReady:    s.NotReady,
 		Faulty:      s.Faulty,
 		Restoring:   s.Restoring,
+		RoomBytes:   s.MoveRoom,
+		Compresses:  s.Compresses,
 		Degraded:    s.Degraded,
 		Refused:     s.Refused,
 		Groups:      s.Groups,
@@ -258,8 +262,8 @@ func (c Cluster) Problems() (all Problems) {
 		all.AddNode(m.ID, c.problemsOf(m))
 	}
 	if slices.ContainsFunc(c.Members, func(m Member) bool { return m.Report.Restoring }) {
-		all.Severef(`Produces are refused until the restore has finished. If it was interrupted, ` +
-			`run "narad restore" again.`)
+		all.Severef(`Produces and consumes are refused until the restore has finished. If it was ` +
+			`interrupted, run "narad restore" again, or give it up with "narad restore --abandon".`)
 	}
 	for _, child := range c.stalledChildren() {
 		if child.Stuck {

@@ -476,6 +476,7 @@ var pinTexts = map[string]string{
 	"parent":  "while the parent may resend them",
 	"node":    "until a silent node returns or is removed",
 	"quorum":  "until the cluster has a leader",
+	"backup":  "while a backup or an export reads them",
 	"error":   "after a failure; see the owner's log",
 }
 

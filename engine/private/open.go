@@ -166,6 +166,8 @@ type ListQuery struct {
 	Deletions bool
 	// Origins asks for [OpenMessage.Origin].
 	Origins bool
+	// Vacancies, together with Settled, asks for [ListResult.Vacant].
+	Vacancies bool
 }
 
 // ListResult answers a [ListQuery] for the offsets [From, Next). It may have no message although
@@ -178,6 +180,9 @@ type ListResult struct {
 	// Deleted has the offsets of the matching messages whose deletion is recorded in [From, Next).
 	// They may be below From. Only the deletion of an idempotent message is recorded.
 	Deleted []int64
+	// Vacant has the offsets in [From, Next) that never had a message of their own, but a duplicate
+	// or a deletion record. At any other that is not listed, a message has been removed.
+	Vacant []int64
 }
 
 // Verb selects what a [NamedAction] does. The values are part of the HTTP API.

@@ -20,5 +20,6 @@ const (
 	PinParent  PinCause = "parent"  // the parent may resend them
 	PinNode    PinCause = "node"    // a node does not respond, and may resend them when it returns
 	PinQuorum  PinCause = "quorum"  // no leader can confirm the topic's settings and children
+	PinBackup  PinCause = "backup"  // a backup or an export is reading them
 	PinError   PinCause = "error"   // the last attempt failed, and was logged
 )

@@ -13,6 +13,9 @@ type Restored struct {
 	DeadLetter *record.DeadLetter // nil unless it is a dead letter; a plain topic ignores it
 	NoCopies   bool               // the topic's children have had it already, and must skip it
 	SentMs     int64              // when it was first produced, or 0 for now
+	// Accepted is set if the topic has accepted it before the backup, so that no size limit may
+	// refuse it. It is the same for a whole batch.
+	Accepted bool
 
 	// Hash and Partition are the [record.Attributes.Hash] and [record.Dedup.Partition] that it had,
 	// if it was idempotent.

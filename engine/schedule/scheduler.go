@@ -106,7 +106,7 @@ func (s *Scheduler) round() env.Instant {
 	}
 	now, ok := s.host.SharedTime()
 	readAt := s.env.Now()
-	if !ok {
+	if !ok || state.IsRestoring() { // a restore has yet to say how far each schedule had got
 		return readAt.Add(tick)
 	}
 

@@ -25,6 +25,9 @@ const (
 	LevelBackup = LevelSchedules
 	// LevelFanoutOnly has [Topic.FanoutOnly].
 	LevelFanoutOnly = 26
+	// LevelInstants has no changes. Its nodes take holds, report the vacant offsets of a list, and
+	// restore all that a backup has of a topic.
+	LevelInstants = LevelFanoutOnly
 
 	// Level is this binary's feature level.
 	Level = LevelFanoutOnly

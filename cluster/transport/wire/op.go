@@ -45,6 +45,9 @@ var (
 // OpDispatch asks a node to commit what it has accepted for a topic without lingering.
 var OpDispatch = newOp(82, "dispatch") // a topic → the partitions that it has spilled for
 
+// OpHold places, renews or releases a backup's hold on acked messages.
+var OpHold = newOp(88, "hold") // Report → nothing
+
 // OpScrub begins a scrub, or prepares the repair of what one has found. Package cluster defines the
 // request and the reply.
 var OpScrub = newOp(89, "scrub") // Report → Report

@@ -23,7 +23,7 @@ import (
 //   - the topic deletes acked messages, or the segment has outlived the retention,
 //   - no crash can bring the message back (compact_settled.go),
 //   - the saved cursor of every child has passed it, and
-//   - no move is copying the files.
+//   - no move is copying the files, and no backup holds them.
 //
 // Each replica compacts its own files, based on the state that it has applied. Consumer state can
 // still end up older than the log, as after the repair of a ledger, and then shows a compacted
@@ -53,6 +53,7 @@ const (
 type compactState struct {
 	seen   compactInputs
 	done   bool        // nothing is left to do until the inputs change, or until idsAt
+	lags   bool        // the last pass has run out of time
 	nextAt env.Instant // no pass begins earlier
 
 	ids   idRelease
@@ -165,7 +166,7 @@ func (rc *Reclaimer) dueCompaction(p *Partition) *compactState {
 	defer p.queue.mu.Unlock()
 	if v.Bytes < sh.compactUnit() || (!follows && !mayHaveGarbage(t, &v)) {
 		if p.reclaimed != nil {
-			p.reclaimed.compactPin = private.DiskPin{}
+			p.reclaimed.compactPin, p.reclaimed.wasHeld = private.DiskPin{}, false
 		}
 		return nil
 	}
@@ -222,6 +223,9 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 	if copied < then.reach {
 		pin.By = private.PinChild
 	}
+	if rc.isHeld(p) {
+		return private.DiskPin{By: cmp.Or(pin.By, private.PinBackup)}, sealErr
+	}
 	c.idsAt = c.ids.advance(p, s, round)
 	hasOldIDs := func(u segment.Usage) bool { return u.KeptIDs && u.End <= c.ids.below }
 	ripe := slices.DeleteFunc(segments, func(u segment.Usage) bool {
@@ -254,6 +258,7 @@ func (rc *Reclaimer) compact(p *Partition, c *compactState, round *compactRound)
 	if !t.DeleteAcked && len(due) == 0 {
 		c.nextAt = max(c.nextAt, sh.env.Now().Add(restIfExpired))
 	}
+	c.lags = sh.env.Now() > until
 	c.done = len(due) == 0 && then == current && !sealWaits && err == nil
 	return pin, err
 }
@@ -353,4 +358,5 @@ func (rc *Reclaimer) noteCompaction(p *Partition, c *compactState, pin private.D
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	p.reclaimed.compactPin = pin
+	p.reclaimed.wasHeld = pin.By == private.PinBackup || p.reclaimed.wasHeld && c.lags
 }

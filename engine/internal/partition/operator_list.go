@@ -71,6 +71,7 @@ type lister struct {
 	unknownErrors int
 	corrupt       int
 	deleted       []int64
+	vacant        []int64
 }
 
 // List returns a page of open messages. It changes no message, and may wait for the disk.
@@ -264,7 +265,7 @@ func (s *lister) readLog() (private.ListResult, error) {
 	size, read, deadline := 0, 0, e.Now().Add(maxListTime)
 	for c := range s.all {
 		isFull := len(page.Messages) == s.q.Limit || size >= private.PageBytes ||
-			len(s.deleted) > private.MaxDeleted-private.MaxNamed
+			len(s.deleted) > private.MaxDeleted-private.MaxNamed || len(s.vacant) == private.MaxNamed
 		if isFull || read == e.Limit(maxSearched) || (read > 0 && e.Now() > deadline) {
 			page.Next = c.offset
 			break
@@ -279,7 +280,7 @@ func (s *lister) readLog() (private.ListResult, error) {
 			size += m.Bytes()
 		}
 	}
-	page.UnknownErrors, page.Deleted = s.unknownErrors, s.deleted
+	page.UnknownErrors, page.Deleted, page.Vacant = s.unknownErrors, s.deleted, s.vacant
 	if s.q.Complete {
 		page.Corrupt = s.corrupt
 	}
@@ -292,6 +293,9 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 	if _, corrupt := errors.AsType[*segment.CorruptError](err); corrupt {
 		s.corrupt++
 	}
+	if err == nil && rec.Fields.Deleted() != nil {
+		s.noteVacant(c.offset)
+	}
 	if s.q.Deletions && err == nil && rec.IsTombstone() {
 		return m, false, s.noteDeleted(rec.Fields.Deleted())
 	}
@@ -301,8 +305,12 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 	committedMs := s.shift.Local(rec.CommittedMs)
 	if c.state == "" {
 		original, _, err := OriginalOf(s.log, c.offset, &rec)
-		if err != nil || original.Offset != c.offset {
+		if err != nil {
 			return m, false, err
+		}
+		if original.Offset != c.offset {
+			s.noteVacant(c.offset)
+			return m, false, nil
 		}
 		c = s.predict(c.offset, &rec, committedMs)
 	}
@@ -331,6 +339,12 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 		m.Payload = m.Payload[:min(len(m.Payload), private.PreviewBytes)]
 	}
 	return detached(m), true, nil
+}
+
+func (s *lister) noteVacant(offset int64) {
+	if s.q.Vacancies {
+		s.vacant = append(s.vacant, offset)
+	}
 }
 
 // noteDeleted keeps those offsets of a deletion record whose messages match the filter.

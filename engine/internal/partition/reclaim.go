@@ -17,8 +17,9 @@ import (
 //
 //   - the frontier in a synced consumer.ahead has passed it (RCL-01),
 //   - the saved cursor of every child has passed it, and the partition is not moving (RCL-03),
-//   - no sender can resend one of its records (reclaim_senders.go), and
-//   - deduplication does not need it (reclaim_dedup.go).
+//   - no sender can resend one of its records (reclaim_senders.go),
+//   - deduplication does not need it (reclaim_dedup.go), and
+//   - no backup holds it (reclaim_hold.go).
 //
 // The reclaimer has no file of its own. Each process establishes these conditions again, and trusts
 // only writes that it has itself made durable. The sweeper starts the reclaimer once there is such
@@ -69,8 +70,8 @@ func (r *reclaimState) forgetLog() {
 }
 
 // reclaimInfo is allocated on first use, so that partitions which do not need it stay small.
-// queueState.mu guards cursors, the pins, tombstones, exemptBelow and compaction.seen. The
-// reclaimer owns the rest.
+// queueState.mu guards cursors, the pins, tombstones, exemptBelow, wasHeld and compaction.seen.
+// The reclaimer owns the rest.
 type reclaimInfo struct {
 	cursors []savedCursor   // the fan-out cursors that this process has last made durable
 	pin     private.DiskPin // what stopped the reclaimer in its last round, besides consumers
@@ -81,6 +82,7 @@ type reclaimInfo struct {
 	tombstones segment.Tombstones // as of the last view of the open log
 
 	exemptBelow int64 // the frontier plus one in the last view in which no pin kept payloads
+	wasHeld     bool  // compaction has yet to make up for a hold
 }
 
 // reclaimInfo requires p.queue.mu.
@@ -103,6 +105,7 @@ func (p *Partition) reclaiming() *reclaimState {
 type Reclaimer struct {
 	shared *Shared
 	loop   *env.Loop // nil until the first Wake
+	holds  holds
 }
 
 // NewReclaimer returns a reclaimer that has no task yet.
@@ -352,6 +355,9 @@ func (rc *Reclaimer) pinOf(p *Partition, s survey, span segment.Span, settled in
 	}
 	if needed, err := p.reclaiming().dedupNeeds(p, s, span, min(settled, copied)); needed || err != nil {
 		return private.DiskPin{By: private.PinDedup}, err
+	}
+	if rc.isHeld(p) {
+		return private.DiskPin{By: private.PinBackup}, nil
 	}
 	return private.DiskPin{}, nil
 }

@@ -8,6 +8,7 @@ import (
 // that are only ahead of the reclaimer, which takes a few seconds and whole segments. So in a topic
 // that deletes acked messages, the limit does not count the ones below the frontier. It does count
 // those that are acked while something keeps their payloads on disk, or nothing would bound them.
+// A backup is the exception: while it holds the topic, no acked message counts.
 
 // sealsPerLimit is how many times each partition's active segment fits in its part of a size limit.
 const sealsPerLimit = 4
@@ -40,7 +41,8 @@ func (p *Partition) fillExempt(v *private.PartitionView) {
 		return
 	}
 	from, info := v.Committed+1, p.reclaimInfo()
-	if !keepsPayloads(info.pin) && !keepsPayloads(info.compactPin) {
+	isPinned := keepsPayloads(info.pin) || keepsPayloads(info.compactPin)
+	if !isPinned {
 		info.exemptBelow = from
 	}
 	switch from = min(from, info.exemptBelow); {
@@ -48,5 +50,8 @@ func (p *Partition) fillExempt(v *private.PartitionView) {
 		v.ExemptBytes = max(v.Bytes-p.log.BytesFrom(from), 0)
 	case from >= v.HighWatermark:
 		v.ExemptBytes = v.Bytes
+	}
+	if info.wasHeld && !isPinned {
+		v.ExemptBytes = max(v.ExemptBytes, v.PinnedBytes)
 	}
 }
