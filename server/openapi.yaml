@@ -103,6 +103,29 @@ paths:
           description: All messages are on disk.
           content: {application/json: {schema: {$ref: "#/components/schemas/Accepted"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/holds/{id}:
+    parameters: [{name: id, in: path, required: true, schema: {type: string}, description: "Any name of up to 128 bytes. Each user has its own."}]
+    put:
+      operationId: putHold
+      tags: [messages]
+      summary: Keep acked messages for 15 s, for a backup
+      description: >-
+        Topics with `delete_acked` then remove none, unless their disk is nearly full or their node
+        misses the request. Repeat it to renew the hold. It needs the right to list each topic's
+        messages, or for `all` an admin. A user's 17th hold replaces its oldest.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Hold"}}}
+      responses:
+        "204": {description: The nodes that have responded keep the messages.}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteHold
+      tags: [messages]
+      summary: Release a hold
+      responses:
+        "204": {description: "It has ended, or did not exist."}
+        default: {$ref: "#/components/responses/Error"}
   /v1/produce:
     post:
       operationId: produceMixed
@@ -749,6 +772,17 @@ paths:
         "204": {description: The key is deleted.}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/about:
+    get:
+      operationId: about
+      tags: [cluster]
+      summary: Get the node's time and the cluster's feature level
+      description: Any user may.
+      responses:
+        "200":
+          description: Both.
+          content: {application/json: {schema: {$ref: "#/components/schemas/About"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/cluster/members:
     get:
       operationId: listMembers
@@ -1177,6 +1211,17 @@ components:
         unknown_errors: {type: integer, description: "How many failed messages a search by `error` has passed over, because their error texts are not known."}
         progress: {type: number, description: "About how much of the topic is covered so far, from 0 to 1."}
         next_page_token: {type: string, description: Empty on the last page.}
+    Hold:
+      type: object
+      properties:
+        topics: {type: array, items: {type: string}}
+        all: {type: boolean, description: "Every topic, also those that are created later."}
+    About:
+      type: object
+      required: [now_ms, feature_level]
+      properties:
+        now_ms: {type: integer, format: int64, description: In Unix milliseconds.}
+        feature_level: {type: integer, description: That of the member with the oldest release.}
     SkippedPartition:
       type: object
       required: [partition, error]

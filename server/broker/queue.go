@@ -65,6 +65,7 @@ type Messages interface {
 	GiveBack(d *engine.Delivery) error
 	Redrive(r engine.RedriveRequest) (engine.RedriveResult, error)
 	ListMessages(r cluster.ListRequest) (cluster.MessagePage, error)
+	Hold(h private.Hold)
 	ShowMessage(topic string, name private.MessageName) (*private.OpenMessage, error)
 	ActOnMessages(topic string, a private.NamedAction) ([]error, error)
 	FindJobs(r cluster.FindRequest) (cluster.Findings, error)
