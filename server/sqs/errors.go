@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"narad/engine"
 	"narad/internal/metastore"
@@ -101,13 +102,15 @@ type apiError struct {
 	text    string
 	native  broker.Code
 	outcome broker.Outcome
+
+	retryAfter time.Duration // as in [broker.Error]
 }
 
 func (e *apiError) Error() string { return e.text }
 
 // errorf returns the error for a request that the front refuses, before it has any effect.
 func (f *fault) errorf(format string, args ...any) error {
-	e := &apiError{f, fmt.Sprintf(format, args...), broker.CodeInvalidArgument, broker.NoEffect}
+	e := &apiError{f, fmt.Sprintf(format, args...), broker.CodeInvalidArgument, broker.NoEffect, 0}
 	switch f {
 	case missingToken, incompleteSignature:
 		e.native = broker.CodeUnauthenticated
@@ -160,7 +163,7 @@ func (x *exchange) explain(err error) *apiError {
 			"protocol", protocol, "route", x.route(), "topic", x.queue, "error", cause.Cause)
 	}
 
-	e := &apiError{faults[cause.Code], cause.Text, cause.Code, cause.Outcome}
+	e := &apiError{faults[cause.Code], cause.Text, cause.Code, cause.Outcome, cause.RetryAfter}
 	switch {
 	case errors.Is(err, broker.ErrSignature):
 		e.fault = wrongSignature

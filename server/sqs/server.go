@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"net"
 	"net/http"
 	"strconv"
@@ -245,8 +246,12 @@ func (x *exchange) fail(err error) {
 	h.Set("X-Amzn-Query-Error", e.code+";"+e.party())
 	h.Set("X-Narad-Error-Code", string(e.native))
 	h.Set("X-Narad-Outcome", e.outcome.String())
-	if e.fault == unavailable {
-		h.Set("Retry-After", "1")
+	if e.status >= http.StatusInternalServerError {
+		// Under their retry rules of 2026, the SDKs read only the second header. Without it they
+		// make all their attempts within 150 ms.
+		seconds := max(1, int(math.Ceil(e.retryAfter.Seconds())))
+		h.Set("Retry-After", strconv.Itoa(seconds))
+		h.Set("X-Amz-Retry-After", strconv.Itoa(1000*seconds))
 	}
 	body := x.out.failure(x.Buffer(smallResponse), e, x.newRequestID())
 	_ = x.send(e.status, body) // an error means the client is gone

@@ -18,7 +18,13 @@ func TestBoto3(t *testing.T) {
 		s.run(append([]string{tool("python/bin/python"), "with_boto3.py"}, args...)...)
 	}
 	t.Run("development", func(t *testing.T) { run(development(t), "Queues") })
-	t.Run("secured", func(t *testing.T) { run(secured(t, 1)) })
+	t.Run("secured", func(t *testing.T) { run(secured(t, 1), "Queues", "Signatures") })
+	t.Run("the retry rules of 2026", func(t *testing.T) {
+		s := secured(t, 1)
+		s.admin("topic add full --durable-leases --max-size 1MiB")
+		s.env = append(s.env, "AWS_NEW_RETRIES_2026=true")
+		run(s, "Queues", "Retries")
+	})
 }
 
 func TestJavaScript(t *testing.T) {

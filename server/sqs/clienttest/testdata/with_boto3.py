@@ -2,8 +2,10 @@
 
 import hashlib
 import json
+import secrets
 import struct
 import unittest
+from unittest import mock
 
 import boto3
 from botocore.exceptions import ClientError
@@ -181,6 +183,21 @@ class Signatures(unittest.TestCase):
         for key, code in (own, "SignatureDoesNotMatch"), ("A" * len(own), "InvalidClientTokenId"):
             other = boto3.client("sqs", aws_access_key_id=key, aws_secret_access_key="wrong")
             self.assertRaisesRegex(ClientError, code, other.list_queues)
+
+
+class Retries(unittest.TestCase):
+    """Needs AWS_NEW_RETRIES_2026, and the queue "full" with a size limit of 1 MiB."""
+
+    def test_pauses_follow_the_hint(self):
+        url = sqs.get_queue_url(QueueName="full")["QueueUrl"]
+        with mock.patch("botocore.endpoint.time.sleep") as sleep:
+            with self.assertRaisesRegex(ClientError, "ServiceUnavailable"):
+                for _ in range(1000):
+                    sleep.reset_mock()
+                    sqs.send_message(QueueUrl=url, MessageBody=secrets.token_hex(100_000))
+        pauses = [call.args[0] for call in sleep.call_args_list]
+        self.assertEqual(len(pauses), 2, "those rules make three attempts")
+        self.assertGreaterEqual(min(pauses), 1)
 
 
 unittest.main()
