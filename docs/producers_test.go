@@ -3,6 +3,7 @@
 package docs
 
 import (
+	"context"
 	"crypto/tls"
 	"fmt"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -27,14 +29,15 @@ import (
 func TestMain(m *testing.M) { testcluster.Main(m) }
 
 // drivers send one job with each of the example producers. Their arguments are a topic, the seconds
-// to retry for, and perhaps an ID. They print the ID, or else the error's code and its doubt.
+// to retry for, and perhaps an ID. TIMES repeats the payload. They print the ID, or else the error's
+// code and its doubt.
 var drivers = map[string][]string{
 	"python3": {"-B", "-c", `
-import sys, narad
+import os, sys, narad
 topic, patience, id = (sys.argv[1:] + [None])[:3]
 try:
     print(narad.Producer(retry_for=int(patience)).produce(
-        topic, "grüß", id=id, key="k &ü", delay=3600, headers={"by": "zoë"}))
+        topic, "grüß" * int(os.getenv("TIMES", 1)), id=id, key="k &ü", delay=3600, headers={"by": "zoë"}))
 except narad.ProduceError as e:
     print(e.code or "-", str(e.maybe_stored).lower(), e)
 `},
@@ -42,7 +45,7 @@ except narad.ProduceError as e:
 import { Producer } from "./narad.mjs";
 const [topic, patience, id] = process.argv.slice(1);
 console.log(await new Producer({ retryForMs: 1000 * patience })
-  .produce(topic, "grüß", { id, key: "k &ü", delayMs: 3600e3, headers: { by: "zoë" } })
+  .produce(topic, "grüß".repeat(process.env.TIMES ?? 1), { id, key: "k &ü", delayMs: 3600e3, headers: { by: "zoë" } })
   .catch((e) => [e.code ?? "-", e.maybeStored, e.message].join(" ")));
 `},
 }
@@ -129,7 +132,8 @@ func TestProducers(t *testing.T) {
 				cmd := exec.CommandContext(t.Context(), language, append(driver, args...)...)
 				cmd.Dir = "examples/producers"
 				cmd.Env = append(cleanEnv(), "PYTHONUTF8=1", "NARAD_USER=shop", "NARAD_PASS="+password,
-					"NARAD_CACERT="+s.caFile, "NARAD_ADDR="+strings.Join(s.urls, ","), env)
+					"NARAD_CACERT="+s.caFile, "NARAD_ADDR="+strings.Join(s.urls, ","))
+				cmd.Env = append(cmd.Env, strings.Fields(env)...)
 				out, err := cmd.CombinedOutput()
 				require.NoError(t, err, "%s", out)
 				return strings.TrimSpace(string(out))
@@ -140,6 +144,9 @@ func TestProducers(t *testing.T) {
 			for range 2 {
 				require.Equal(t, "order 41/ü", run(asIs, topic, "60", "order 41/ü"))
 			}
+			file := filepath.Join(t.TempDir(), "password") // as a Windows editor saves it
+			require.NoError(t, os.WriteFile(file, []byte("\ufeff"+password+"\r\n"), 0o600))
+			require.Equal(t, "order 41/ü", run("NARAD_PASS= NARAD_PASS_FILE="+file, topic, "60", "order 41/ü"))
 			// Wherever it begins, it meets the node that is down, and stores this job three times.
 			random := run(fmt.Sprint("NARAD_ADDR=", s.urls[0], ",", s.lossyProxy(t, 2)), topic, "60")
 			require.Len(t, random, 36)
@@ -149,6 +156,8 @@ func TestProducers(t *testing.T) {
 			require.Regexp(t, "^unauthenticated false ", run("NARAD_PASS=wrong", topic, "86400"))
 			require.Regexp(t, "^topic_not_found false ", run(asIs, "nothing", "86400"))
 			require.Regexp(t, "^invalid_argument false ", run(asIs, topic, "86400", ""))
+			// The node refuses this one, and closes the connection, while it is being sent.
+			require.Regexp(t, "^too_large false .*413", run("TIMES=5000000", topic, "86400"))
 			require.Regexp(t, "^- false .*certificate", run("NARAD_CACERT=", topic, "86400"))
 			require.Regexp(t, "(?i)^- false .*refused", run("NARAD_ADDR="+s.urls[0], topic, "0"))
 
@@ -168,6 +177,63 @@ func TestProducers(t *testing.T) {
 				ids = append(ids, m.Message.ID)
 			}
 			require.Equal(t, []string{"order 41/ü", random, "lost"}, ids)
+		})
+	}
+}
+
+// bursts make 2,000 calls that overlap, and then one more. None may retry, so the producer must not
+// take the loss of a connection that it has kept for a failure.
+var bursts = map[string][]string{
+	"python3": {"-B", "-c", `
+import concurrent.futures, narad
+producer = narad.Producer(retry_for=0, timeout=600)
+with concurrent.futures.ThreadPoolExecutor(2000) as pool:
+    list(pool.map(lambda _: producer.produce("burst", "x"), range(2000)))
+producer.produce("last", "x")
+`},
+	"node": {"--input-type=module", "-e", `
+import { Producer } from "./narad.mjs";
+const producer = new Producer({ retryForMs: 0, timeoutMs: 600e3 });
+await Promise.all(Array.from({ length: 2000 }, () => producer.produce("burst", "x")));
+await producer.produce("last", "x");
+`},
+}
+
+func TestProducersBoundAndReplaceConnections(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
+	const maxConnections = 64
+	type requestsKey struct{}
+	for language, burst := range bursts {
+		t.Run(language, func(t *testing.T) {
+			needs(t, language)
+			var connections, stored atomic.Int32
+			allBusy := make(chan struct{})
+			handle := func(w http.ResponseWriter, r *http.Request) {
+				<-allBusy
+				requests := r.Context().Value(requestsKey{}).(*int)
+				if *requests++; *requests > 1 && strings.Contains(r.URL.Path, "last") {
+					panic(http.ErrAbortHandler) // as if it had closed the idle connection just now
+				}
+				stored.Add(1)
+				w.Header().Set("X-Narad-Id", "any")
+				w.WriteHeader(http.StatusAccepted)
+			}
+			server := httptest.NewUnstartedServer(http.HandlerFunc(handle))
+			server.Config.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
+				if connections.Add(1) == maxConnections {
+					close(allBusy)
+				}
+				return context.WithValue(ctx, requestsKey{}, new(int))
+			}
+			server.Start()
+			defer server.Close()
+
+			cmd := exec.CommandContext(t.Context(), language, burst...)
+			cmd.Dir, cmd.Env = "examples/producers", append(cleanEnv(), "NARAD_ADDR="+server.URL)
+			out, err := cmd.CombinedOutput()
+			require.NoError(t, err, "%s", out)
+			require.EqualValues(t, 2001, stored.Load())
+			require.EqualValues(t, maxConnections+1, connections.Load())
 		})
 	}
 }

@@ -11,6 +11,9 @@ import https from "node:https";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
+/** How long an idle connection is kept. A firewall may forget it without a word. */
+const MAX_IDLE_MS = 30_000;
+
 /** A produce has failed. Sending the job again with the same ID is safe. */
 export class ProduceError extends Error {
   /**
@@ -36,6 +39,7 @@ export class ProduceError extends Error {
  * @property {boolean} [maybeStored]
  * @property {boolean} [final] no node would respond otherwise
  * @property {boolean} [untrusted] the node's certificate was refused
+ * @property {boolean} [wasIdle] a kept connection has broken, which says nothing about its node
  * @property {number} [retryAfterMs]
  */
 
@@ -44,6 +48,7 @@ export class Producer {
   #nodes;
   #current; // it stays with a node until that fails
   #agents;
+  #turns; // a call uses a connection only while it has one
   #timeoutMs;
   #retryForMs;
   /** @type {Record<string, string>} */
@@ -54,10 +59,11 @@ export class Producer {
    * @param {object} [options]
    * @param {string} [options.addresses] the nodes' URLs, with commas; default: NARAD_ADDR
    * @param {string} [options.user] default: NARAD_USER
-   * @param {string} [options.password] default: NARAD_PASS
+   * @param {string} [options.password] default: NARAD_PASS, or the line in the file NARAD_PASS_FILE
    * @param {string} [options.caFile] a private authority's certificate; default: NARAD_CACERT
    * @param {number} [options.timeoutMs] limits each attempt; default: 10 s
-   * @param {number} [options.retryForMs] no attempt begins after this time; default: 60 s
+   * @param {number} [options.retryForMs] no retry begins after this time; default: 60 s
+   * @param {number} [options.maxConnections] to each node; further calls wait; default: 64
    */
   constructor({
     addresses = process.env.NARAD_ADDR || "http://127.0.0.1:7942",
@@ -66,16 +72,23 @@ export class Producer {
     caFile = process.env.NARAD_CACERT,
     timeoutMs = 10_000,
     retryForMs = 60_000,
+    maxConnections = 64,
   } = {}) {
     this.#nodes = addresses.split(",").map((url) => url.trim().replace(/\/+$/, ""));
     if (this.#nodes.some((url) => !/^https?:\/\/[^@]+$/.test(url))) {
       throw new TypeError("each address must be like https://HOST:PORT");
     }
     this.#current = randomInt(this.#nodes.length);
+    if (!(maxConnections >= 1)) throw new TypeError("maxConnections must be at least 1");
+    this.#turns = new Semaphore(maxConnections);
+    const pool = { keepAlive: true, maxSockets: maxConnections, timeout: MAX_IDLE_MS };
     this.#agents = {
-      http: new http.Agent({ keepAlive: true }),
-      https: new https.Agent({ keepAlive: true, ca: caFile ? readFileSync(caFile) : undefined }),
+      http: new http.Agent(pool),
+      https: new https.Agent({ ...pool, ca: caFile ? readFileSync(caFile) : undefined }),
     };
+    if (user && !password && process.env.NARAD_PASS_FILE) {
+      password = readPassword(process.env.NARAD_PASS_FILE);
+    }
     if (user) this.#headers.Authorization = "Basic " + Buffer.from(`${user}:${password}`).toString("base64");
     this.#timeoutMs = timeoutMs;
     this.#retryForMs = retryForMs;
@@ -111,27 +124,41 @@ export class Producer {
 
     const deadline = performance.now() + this.#retryForMs;
     const failures = new Map(); // the last one of each node
-    let code, maybeStored = false;
+    /** @type {string | undefined} */
+    let code;
+    let maybeStored = false;
+    /** @param {string[]} reasons */
+    const error = (...reasons) => new ProduceError(reasons.join("; "), id, code, maybeStored);
     for (let pauseMs = 100; ; pauseMs = Math.min(2 * pauseMs, 2000)) {
+      if (!(await this.#turns.acquire(Math.max(deadline - performance.now(), this.#timeoutMs)))) {
+        throw error("all of the producer's connections stayed busy", ...failures.values());
+      }
       const first = this.#current;
       let untrusted = false, waitMs = pauseMs * (0.5 + Math.random() / 2);
-      for (let turn = 0; turn < this.#nodes.length; turn++) {
-        const node = (first + turn) % this.#nodes.length, url = new URL(this.#nodes[node] + path);
-        const attempt = await this.#attempt(url, body, fields);
-        if (attempt.failure === undefined) {
-          this.#current = node;
-          return id;
+      try {
+        for (let turn = 0; turn < this.#nodes.length; turn++) {
+          const node = (first + turn) % this.#nodes.length, url = new URL(this.#nodes[node] + path);
+          let attempt;
+          do {
+            attempt = await this.#attempt(url, body, fields);
+            maybeStored ||= Boolean(attempt.maybeStored);
+          } while (attempt.wasIdle);
+          if (attempt.failure === undefined) {
+            this.#current = node;
+            return id;
+          }
+          code = attempt.code ?? code;
+          untrusted ||= Boolean(attempt.untrusted);
+          waitMs = Math.max(waitMs, attempt.retryAfterMs || 0);
+          failures.set(url.host, `${url.host}: ${attempt.failure}`);
+          if (attempt.final) throw error(failures.get(url.host));
+          if (performance.now() >= deadline) break;
         }
-        code = attempt.code ?? code;
-        maybeStored ||= Boolean(attempt.maybeStored);
-        untrusted ||= Boolean(attempt.untrusted);
-        waitMs = Math.max(waitMs, attempt.retryAfterMs || 0);
-        failures.set(url.host, `${url.host}: ${attempt.failure}`);
-        if (attempt.final) throw new ProduceError(failures.get(url.host), id, code, maybeStored);
-        if (performance.now() >= deadline) break;
+      } finally {
+        this.#turns.release();
       }
-      if (untrusted || performance.now() + waitMs >= deadline) { // waiting mends no certificate
-        throw new ProduceError([...failures.values()].join("; "), id, code, maybeStored);
+      if (untrusted || performance.now() + waitMs >= deadline) { // no wait mends a certificate
+        throw error(...failures.values());
       }
       await sleep(waitMs);
     }
@@ -157,10 +184,15 @@ export class Producer {
       const fail = (error) => resolve({
         failure: signal.aborted ? "timed out" : error.message || String(error.code),
         maybeStored: connected,
+        wasIdle: request.reusedSocket && !signal.aborted,
         untrusted: Boolean(/** @type {any} */ (request.socket)?.authorizationError),
       });
       request.on("error", fail);
-      request.on("response", (response) => text(response).then((t) => resolve(judge(response, t)), fail));
+      request.on("response", (response) => text(response).then((reply) => {
+        resolve(judge(response, reply));
+        // A node refuses without waiting for the whole body, and the rest would never be read.
+        if (!request.writableFinished) request.destroy();
+      }, fail));
       request.end(body);
     });
   }
@@ -187,4 +219,57 @@ function judge({ statusCode: status = 0, statusMessage, headers }, body) {
     final: status === 501 || (status < 500 && status !== 408 && status !== 429),
     retryAfterMs: 1000 * Number(headers["retry-after"]),
   };
+}
+
+/** Lets a limited number of callers go on at once, in the order of their arrival. */
+class Semaphore {
+  #free;
+  /** @type {Set<() => void>} */
+  #waiting = new Set();
+
+  /** @param {number} size */
+  constructor(size) {
+    this.#free = size;
+  }
+
+  /**
+   * @param {number} timeoutMs
+   * @returns {Promise<boolean>} false if the time has passed, and there is nothing to release
+   */
+  async acquire(timeoutMs) {
+    if (this.#free > 0) {
+      this.#free--;
+      return true;
+    }
+    return new Promise((resolve) => {
+      const admit = () => {
+        clearTimeout(timer);
+        resolve(true);
+      };
+      const timer = setTimeout(() => {
+        this.#waiting.delete(admit);
+        resolve(false);
+      }, Math.min(timeoutMs, 2 ** 31 - 1)); // a longer timer would fire at once
+      this.#waiting.add(admit);
+    });
+  }
+
+  release() {
+    const [admit] = this.#waiting;
+    if (this.#waiting.delete(admit)) admit();
+    else this.#free++;
+  }
+}
+
+/**
+ * @param {string} path
+ * @returns {string}
+ */
+function readPassword(path) {
+  const text = new TextDecoder("utf-8", { fatal: true }).decode(readFileSync(path));
+  const password = text.replace(/^[\r\n]+|[\r\n]+$/g, "");
+  if (!password || password !== password.trim() || /[\r\n]/.test(password)) {
+    throw new TypeError(`${path} must have only the password: one line, without space around it`);
+  }
+  return password;
 }

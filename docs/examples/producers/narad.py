@@ -7,16 +7,22 @@
 from __future__ import annotations
 
 import base64
+import dataclasses
 import http.client
 import json
 import math
 import os
 import random
+import socket
 import ssl
+import threading
 import time
 import urllib.parse
 import uuid
 from collections.abc import Mapping
+
+# Seconds for which an idle connection is used again. A firewall may forget it without a word.
+_MAX_IDLE = 30
 
 
 class ProduceError(Exception):
@@ -37,8 +43,9 @@ class Producer:
 
     addresses has the URLs of the nodes, with commas between them, and ca_file the certificate of a
     private authority. These, user and password default to NARAD_ADDR, NARAD_CACERT, NARAD_USER and
-    NARAD_PASS. timeout limits each wait for a node, and no attempt begins after retry_for. Both
-    are in seconds. Keep their sum well below the topic's deduplication window.
+    NARAD_PASS, or the line in the file NARAD_PASS_FILE. timeout limits each wait for a node, and no
+    retry begins after retry_for. Both are in seconds. Keep their sum well below the topic's
+    deduplication window. A process has at most max_connections to a node, and further calls wait.
     """
 
     def __init__(
@@ -50,6 +57,7 @@ class Producer:
         ca_file: str | None = None,
         timeout: float = 10,
         retry_for: float = 60,
+        max_connections: int = 64,
     ) -> None:
         env = os.environ.get
         addresses = addresses or env("NARAD_ADDR") or "http://127.0.0.1:7942"
@@ -60,11 +68,16 @@ class Producer:
         self._tls = ssl.create_default_context(cafile=ca_file or env("NARAD_CACERT") or None)
         self._headers = {"Content-Type": "application/octet-stream", "X-Narad-Client": "narad.py"}
         if user := user or env("NARAD_USER"):
-            login = f"{user}:{password or env('NARAD_PASS', '')}"
+            password = password or env("NARAD_PASS", "")
+            if not password and (password_file := env("NARAD_PASS_FILE")):
+                password = _read_password(password_file)
+            login = f"{user}:{password}"
             self._headers["Authorization"] = "Basic " + base64.b64encode(login.encode()).decode()
-        self._timeout, self._retry_for = timeout, retry_for
+        if max_connections < 1:
+            raise ValueError("max_connections must be at least 1")
+        self._timeout, self._retry_for, self._max_connections = timeout, retry_for, max_connections
         self._current = random.randrange(len(self._nodes))  # it stays with a node until that fails
-        self._idle: dict[tuple[int, int], list[http.client.HTTPConnection]] = {}
+        self._pools: dict[int, _Pool] = {}  # by process ID
 
     def produce(
         self,
@@ -93,68 +106,169 @@ class Producer:
             fields["X-Narad-Header-" + name] = value.encode()
 
         deadline, pause = time.monotonic() + self._retry_for, 0.1
-        code, maybe_stored = None, False
-        failures: dict[str, str] = {}  # the last one of each node
+        pool, call = self._pool(), _Call(id, path, body, fields)
         while True:
-            first, untrusted, wait = self._current, False, pause * random.uniform(0.5, 1)
-            for turn in range(len(self._nodes)):
-                node = (first + turn) % len(self._nodes)
-                host, connection = self._nodes[node].netloc, None
-                try:
-                    connection = self._connect(node)
-                    connection.request("POST", self._nodes[node].path.rstrip("/") + path, body, fields)
-                    response = connection.getresponse()
-                    text = response.read()
-                except (OSError, http.client.HTTPException) as error:
-                    if connection:
-                        connection.close()
-                        maybe_stored = True
-                    untrusted |= isinstance(error, ssl.SSLCertVerificationError)
-                    failures[host] = str(error) or type(error).__name__
-                else:
-                    self._idle_at(node).append(connection)
-                    status, header = response.status, response.headers.get
-                    if status == 202 and header("X-Narad-Id"):  # a proxy's success does not count
-                        self._current = node
-                        return id
-                    code, outcome = header("X-Narad-Error-Code"), header("X-Narad-Outcome")
-                    maybe_stored |= outcome != "no_effect" if outcome else status // 100 != 4
-                    failures[host] = f"{status} {_error_text(text) or response.reason}"
-                    if status == 501 or (status < 500 and status not in (408, 429)):
-                        raise ProduceError(f"{host}: {failures[host]}", id, code, maybe_stored)
-                    if (advice := header("Retry-After", "")).isdecimal():
-                        wait = max(wait, int(advice))
-                if time.monotonic() >= deadline:
-                    break
-            if untrusted or time.monotonic() + wait >= deadline:  # waiting mends no certificate
-                summary = "; ".join(f"{host}: {why}" for host, why in failures.items())
-                raise ProduceError(summary, id, code, maybe_stored)
+            if not pool.turns.acquire(timeout=max(deadline - time.monotonic(), self._timeout)):
+                raise call.error("all of the producer's connections stayed busy")
+            try:
+                if self._try_nodes(pool, call, deadline):
+                    return id
+            finally:
+                pool.turns.release()
+            wait = max(pause * random.uniform(0.5, 1), call.retry_after)
+            if call.untrusted or time.monotonic() + wait >= deadline:  # no wait mends a certificate
+                raise call.error()
             time.sleep(wait)
-            pause = min(2 * pause, 2)
+            pause, call.retry_after = min(2 * pause, 2), 0
 
     def close(self) -> None:
         """Closes the idle connections. The producer stays usable."""
-        idle, self._idle = self._idle, {}
-        for connections in list(idle.values()):
-            while connections:
-                connections.pop().close()
+        pool = self._pool()
+        for node in range(len(self._nodes)):
+            while connection := pool.take_idle(node):
+                connection.close()
 
-    def _idle_at(self, node: int) -> list[http.client.HTTPConnection]:
+    def _pool(self) -> _Pool:
         # A forked process must not use its parent's sockets: it could read the parent's response.
-        return self._idle.setdefault((os.getpid(), node), [])
+        pid = os.getpid()
+        return self._pools.get(pid) or self._pools.setdefault(pid, _Pool(self._max_connections))
 
-    def _connect(self, node: int) -> http.client.HTTPConnection:
-        try:
-            connection = self._idle_at(node).pop()
-        except IndexError:
-            url = self._nodes[node]
-            if url.scheme == "https":
-                connection = http.client.HTTPSConnection(url.netloc, timeout=self._timeout, context=self._tls)
+    def _try_nodes(self, pool: _Pool, call: _Call, deadline: float) -> bool:
+        """Makes an attempt at each node in turn, and reports whether one has stored the job."""
+        first = self._current
+        for turn in range(len(self._nodes)):
+            node = (first + turn) % len(self._nodes)
+            host = self._nodes[node].netloc
+            try:
+                response, text = self._post(pool, node, call)
+            except (OSError, http.client.HTTPException) as error:
+                call.untrusted |= isinstance(error, ssl.SSLCertVerificationError)
+                call.failures[host] = str(error) or type(error).__name__
             else:
-                connection = http.client.HTTPConnection(url.netloc, timeout=self._timeout)
-        if connection.sock is None:  # apart from the request, because a failure here stores nothing
-            connection.connect()
+                if call.judge(host, response, text):
+                    self._current = node
+                    return True
+            if time.monotonic() >= deadline:
+                break
+        return False
+
+    def _post(self, pool: _Pool, node: int, call: _Call) -> tuple[http.client.HTTPResponse, bytes]:
+        url = self._nodes[node]
+        while True:
+            idle = pool.take_idle(node)
+            connection = idle or self._connect(url)  # a failure here stores nothing
+            try:
+                response, text = _exchange(connection, url.path.rstrip("/") + call.path, call)
+            except (OSError, http.client.HTTPException) as error:
+                connection.close()
+                call.maybe_stored = True
+                # The loss of a connection that was idle says nothing about its node.
+                if not idle or isinstance(error, socket.timeout):
+                    raise
+            else:
+                pool.put_idle(node, connection)
+                return response, text
+
+    def _connect(self, url: urllib.parse.SplitResult) -> http.client.HTTPConnection:
+        connection = (
+            http.client.HTTPSConnection(url.netloc, timeout=self._timeout, context=self._tls)
+            if url.scheme == "https"
+            else http.client.HTTPConnection(url.netloc, timeout=self._timeout)
+        )
+        connection.connect()
         return connection
+
+
+@dataclasses.dataclass
+class _Call:
+    """One call of produce: its request, and what its attempts have found."""
+
+    id: str
+    path: str
+    body: bytes
+    headers: dict[str, str | bytes]
+    failures: dict[str, str] = dataclasses.field(default_factory=dict)  # the last one of each node
+    code: str | None = None
+    maybe_stored: bool = False
+    untrusted: bool = False  # a node's certificate was refused
+    retry_after: int = 0
+
+    def judge(self, host: str, response: http.client.HTTPResponse, text: bytes) -> bool:
+        """Reports whether the job is on disk, and raises if no node would respond otherwise."""
+        status, header = response.status, response.headers.get
+        if status == 202 and header("X-Narad-Id"):  # a proxy's success does not count
+            return True
+        self.code, outcome = header("X-Narad-Error-Code"), header("X-Narad-Outcome")
+        self.maybe_stored |= outcome != "no_effect" if outcome else status // 100 != 4
+        self.failures[host] = f"{status} {_error_text(text) or response.reason}"
+        if status == 501 or (status < 500 and status not in (408, 429)):
+            self.failures = {host: self.failures[host]}
+            raise self.error()
+        if (advice := header("Retry-After", "")).isdecimal():
+            self.retry_after = max(self.retry_after, int(advice))
+        return False
+
+    def error(self, *reasons: str) -> ProduceError:
+        text = "; ".join([*reasons, *(f"{host}: {why}" for host, why in self.failures.items())])
+        return ProduceError(text, self.id, self.code, self.maybe_stored)
+
+
+class _Pool:
+    """The connections of one process. A call uses them only while it has one of the turns."""
+
+    def __init__(self, size: int) -> None:
+        self.turns = threading.Semaphore(size)
+        self._idle: dict[int, list[tuple[http.client.HTTPConnection, float]]] = {}  # by node
+
+    def put_idle(self, node: int, connection: http.client.HTTPConnection) -> None:
+        if connection.sock:
+            self._idle.setdefault(node, []).append((connection, time.monotonic()))
+
+    def take_idle(self, node: int) -> http.client.HTTPConnection | None:
+        while True:
+            try:
+                connection, since = self._idle[node].pop()
+            except LookupError:
+                return None
+            if time.monotonic() - since < _MAX_IDLE and _is_silent(connection.sock):
+                return connection
+            connection.close()
+
+
+def _is_silent(sock: socket.socket) -> bool:
+    """Reports whether the other end has neither closed a socket nor sent anything."""
+    timeout = sock.gettimeout()
+    sock.setblocking(False)
+    try:
+        sock.recv(1)
+    except OSError as error:
+        return isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
+    finally:
+        sock.settimeout(timeout)
+    return False
+
+
+def _exchange(
+    connection: http.client.HTTPConnection, path: str, call: _Call
+) -> tuple[http.client.HTTPResponse, bytes]:
+    uploaded = True
+    try:
+        connection.request("POST", path, call.body, call.headers)
+    except (ConnectionError, ssl.SSLError):  # a node refuses without waiting for the whole body
+        uploaded = False
+    response = connection.getresponse()
+    text = response.read()
+    if not uploaded:
+        connection.close()
+    return response, text
+
+
+def _read_password(path: str) -> str:
+    with open(path, encoding="utf-8-sig") as file:
+        password = file.read().strip("\n")
+    if not password or password != password.strip() or "\n" in password:
+        raise ValueError(f"{path} must have only the password: one line, without space around it")
+    return password
 
 
 def _error_text(body: bytes) -> str:
