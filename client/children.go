@@ -61,7 +61,8 @@ func (c *Client) Cursors(ctx context.Context, parent, child string) ([]Cursor, e
 
 // Attach links child to parent, so that it receives a copy of every message produced from now on,
 // after the given delay. It returns the parent. If an attempt with an unknown outcome is retried,
-// Attach may return [ErrExists] for the link it created.
+// Attach may return [ErrExists] for the link it created. It also does for a child with fewer copies
+// than its parent; see [AttachOptions.Force].
 func (c *Client) Attach(
 	ctx context.Context, parent, child string, delay time.Duration,
 ) (t Topic, err error) {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"time"
 )
 
@@ -26,15 +27,22 @@ type AttachOptions struct {
 	From        *string       `json:"from,omitempty"`         // "attach", "unconsumed" or "earliest"
 	Lanes       *int          `json:"lanes,omitempty"`        // concurrent requests, 1 to 8
 	DryRun      *bool         `json:"dry_run,omitempty"`      // only makes the checks
+	// Force accepts a child in this cluster that has fewer copies than its parent.
+	Force bool `json:"-"`
 }
 
 // Attach creates the link; see [Client.Attach].
-func (l Link) Attach(ctx context.Context, o AttachOptions) (json.RawMessage, error) {
-	return l.post(ctx, topicPath(l.parent, "/children"), struct {
+func (l Link) Attach(ctx context.Context, o AttachOptions) (response json.RawMessage, err error) {
+	var query url.Values
+	if o.Force {
+		query = url.Values{"force": {"true"}}
+	}
+	err = l.client.Call(ctx, http.MethodPost, topicPath(l.parent, "/children"), query, struct {
 		Child   string `json:"child"`
 		DelayMs int64  `json:"delay_ms,omitempty"`
 		AttachOptions
-	}{l.child, o.Delay.Milliseconds(), o})
+	}{l.child, o.Delay.Milliseconds(), o}, &response)
+	return response, err
 }
 
 // Pause stops the copying until [Link.Resume]. It requires an admin.

@@ -31,9 +31,10 @@ type TopicSpec struct {
 	// It is at least 1 MiB. A pointer to 0 means no limit, even if the server has a default. Acked
 	// messages count until they are removed, so set DeleteAcked too.
 	MaxSizeBytes *int64 `json:"max_size_bytes,omitempty"`
-	// Replicas is the number of copies of each message: 1, the default, or 3. It cannot be changed.
-	// With 3, an accepted message survives the loss of a node and its disk. That needs three nodes
-	// of this release, and a replicated dead-letter topic; otherwise the error is [ErrExists].
+	// Replicas is the number of copies of each message: 1 or 3. It cannot be changed. The default
+	// is the parent's number, or else 1. With 3, an accepted message survives the loss of a node
+	// and its disk. That needs three nodes of this release, and a replicated dead-letter topic;
+	// otherwise the error is [ErrExists].
 	Replicas int `json:"replicas,omitempty"`
 	Retry
 	Limits
@@ -145,8 +146,8 @@ type TopicPatch struct {
 	// means forever.
 	RetentionMs *int64 `json:"retention_ms,omitempty"`
 	// Force accepts that RetentionMs or Expire deletes messages that are open or that a child
-	// lacks. Otherwise the patch then fails with [ErrExists], as it does if the server cannot count
-	// them.
+	// lacks, and that FanoutOnly takes a backlog from its workers. Otherwise the patch then fails
+	// with [ErrExists], as it does if the server cannot count them.
 	Force bool `json:"-"`
 	// MaxInFlight limits leases per partition; 0 means the server's default.
 	MaxInFlight *int `json:"max_in_flight_per_partition,omitempty"`
@@ -252,8 +253,10 @@ type PartitionStats struct {
 	// PausedExpiring reports that the topic is paused or limited, and that an unacked message has
 	// used three quarters of its retention.
 	PausedExpiring bool `json:"paused_expiring,omitempty"`
-	// FanoutOnly is set if the topic has children, and the owner has no sign of consumers.
-	FanoutOnly bool `json:"fanout_only,omitempty"`
+	// FanoutOnly is the topic's [Retry.FanoutOnly]. Stranded then counts the open messages that no
+	// child has got or will get.
+	FanoutOnly bool  `json:"fanout_only,omitempty"`
+	Stranded   int64 `json:"stranded_messages,omitempty"`
 	// Spilled is the number of accepted messages spilled while the partition is unavailable.
 	Spilled int64 `json:"parked_messages,omitempty"`
 	// PinnedBytes estimates the size of the acked messages that a topic with DeleteAcked still
@@ -358,7 +361,7 @@ func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err 
 // PatchTopic changes a topic. The patch takes effect as a whole, or not at all.
 func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) (t Topic, err error) {
 	op := call{method: http.MethodPatch, path: topicPath(name, ""), want: http.StatusOK}
-	if patch.RetentionMs != nil || patch.Expire != nil {
+	if patch.RetentionMs != nil || patch.Expire != nil || patch.FanoutOnly != nil {
 		op.query = lossQuery(patch.Force)
 	}
 	err = c.change(ctx, op, patch, &t)

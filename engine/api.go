@@ -126,10 +126,16 @@ func (e *Engine) NewMessageID() string { return e.core.NewMessageID() }
 // offset, and an expired lease counts as a failure, like [Engine.Nack].
 //
 // Other errors are [ErrTopicNotFound], [ErrInvalid] for a partition that does not exist,
-// [ErrNotTracked], [ErrRefused] if none of the selected partitions can be read, [ErrUnavailable] if
-// leases keep expiring during the read, and [ErrClosed]. No message stays leased after an error.
+// [ErrNotTracked], [ErrFanoutOnly], [ErrRefused] if none of the selected partitions can be read,
+// [ErrUnavailable] if leases keep expiring during the read, and [ErrClosed]. No message stays
+// leased after an error.
 func (e *Engine) Consume(ctx context.Context, r ConsumeRequest) (*Delivery, error) {
-	return awaitConsume(ctx, r, e.core.Consume)
+	return awaitConsume(ctx, r, func(request *private.ConsumeRequest) (*Delivery, error) {
+		if err := e.refuseFanoutOnly(r.Topic); err != nil {
+			return nil, err
+		}
+		return e.core.Consume(request)
+	})
 }
 
 // ConsumeBatch leases up to count messages in one pass over the partitions. It starts at the
@@ -142,8 +148,20 @@ func (e *Engine) Consume(ctx context.Context, r ConsumeRequest) (*Delivery, erro
 // Errors and buffer ownership are as for Consume; a count below 1 is [ErrInvalid].
 func (e *Engine) ConsumeBatch(ctx context.Context, r ConsumeRequest, count int) ([]*Delivery, error) {
 	return awaitConsume(ctx, r, func(request *private.ConsumeRequest) ([]*Delivery, error) {
+		if err := e.refuseFanoutOnly(r.Topic); err != nil {
+			return nil, err
+		}
 		return e.core.ConsumeBatch(request, count, nil)
 	})
+}
+
+// refuseFanoutOnly explains why a topic would never deliver anything. A server's broker does that
+// for its own users.
+func (e *Engine) refuseFanoutOnly(topic string) error {
+	if s := e.core.meta.State(); s.IsFanoutOnly(topic) {
+		return fmt.Errorf("%w: consume from its children %q", ErrFanoutOnly, s.ChildNames(topic))
+	}
+	return nil
 }
 
 // awaitConsume calls consume until it finds a message, r.Wait runs out or ctx ends.

@@ -41,6 +41,7 @@ func (e *core) Describe(name string) (private.TopicView, error) {
 		Placed:     t.placed.Load(),
 		Partitions: make([]private.PartitionView, len(parts)),
 	}
+	v.Family = e.meta.State().FamilyOf(&v.Topic)
 	if v.Topic.Schedule != "" {
 		v.Schedule = new(schedule.StatusOf(e.meta.State(), name, time.UnixMilli(e.env.Wall().UnixMilli())))
 	}
@@ -52,10 +53,6 @@ func (e *core) Describe(name string) (private.TopicView, error) {
 	}
 	for i, p := range parts {
 		v.Partitions[i] = p.View()
-	}
-	fanoutOnly := t.FanoutOnly() // after the views, any of which may show a consumer
-	for i := range v.Partitions {
-		v.Partitions[i].FanoutOnly = fanoutOnly && !t.keepsOwnJobs(&v.Partitions[i])
 	}
 	for _, spill := range e.SpillLogs() {
 		ofTopic := spill.Topic == name && spill.Incarnation == t.info.ID

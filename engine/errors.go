@@ -28,6 +28,9 @@ var (
 	ErrNotTracked = errors.New("the topic is not tracked")
 	// ErrPaused reports a redrive out of a paused topic; see [TopicPatch.DeliveryPaused].
 	ErrPaused = errors.New("the topic is paused")
+	// ErrFanoutOnly reports a consume or a redrive from a topic that only feeds its children; see
+	// [TopicSpec.FanoutOnly].
+	ErrFanoutOnly = errors.New("the topic is fanout-only")
 	// ErrLimited reports a redrive out of a topic with a limit; see [TopicSpec.Concurrency].
 	ErrLimited = errors.New("the topic has a limit")
 	// ErrNoDeadLetterTopic reports a rejection in a topic that has no dead-letter topic. The lease

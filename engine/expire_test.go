@@ -11,7 +11,6 @@ import (
 	"narad/engine/event"
 	"narad/engine/private"
 	"narad/engine/topicdir"
-	"narad/internal/metastore"
 	"narad/internal/testutil/testsize"
 	"narad/segment"
 )
@@ -24,17 +23,6 @@ func (l *lab) storedBytes() (size int64) {
 		size = l.first().View().Bytes
 	})
 	return size
-}
-
-func (l *lab) setMarks(name string, edit func(*metastore.Topic)) {
-	l.call(func(e *core) {
-		t, _ := e.Metastore().Get(name)
-		_, err := e.Metastore().Update(name, t.ID, func(t *metastore.Topic) error {
-			edit(t)
-			return nil
-		})
-		require.NoError(l.t, err)
-	})
 }
 
 // RTY-03: only a topic that expires messages refuses a wait that no message could survive.
@@ -164,21 +152,15 @@ func TestKeptLogStaysClosed(t *testing.T) {
 	})
 }
 
-// RTY-03: a parent keeps what a child lacks. Without workers it keeps nothing else, except for what
-// is older than the link.
+// RTY-03: a parent keeps what its workers or a child lack.
 func TestRetentionOfAParent(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	for name, c := range map[string]struct {
-		acked, unconsumed, childUnconsumed, lacking, backoff bool
-		removed                                              bool
+		acked, lacking, removed bool
 	}{
 		"acked and copied":      {acked: true, removed: true},
 		"acked, but not copied": {acked: true, lacking: true},
 		"its workers are away":  {},
-		"it only feeds":         {unconsumed: true, removed: true},
-		"it feeds a laggard":    {unconsumed: true, lacking: true},
-		"no topic has workers":  {unconsumed: true, childUnconsumed: true},
-		"it has a backoff":      {unconsumed: true, backoff: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inHours(t, func(l *lab) {
@@ -186,11 +168,6 @@ func TestRetentionOfAParent(t *testing.T) {
 				l.trackedHourly()
 				l.topic(TopicSpec{Name: "child", Partitions: 1})
 				link := l.attach("t", "child", 0)
-				l.setMarks("t", func(t *metastore.Topic) { t.Unconsumed = c.unconsumed })
-				l.setMarks("child", func(t *metastore.Topic) { t.Unconsumed = c.childUnconsumed })
-				if c.backoff {
-					l.alter("t", TopicPatch{Backoff: &[]time.Duration{time.Second}})
-				}
 				l.produce("t", "a")
 				l.sleep(time.Second)
 				if c.acked {
@@ -276,37 +253,18 @@ func TestCountExpiredAfterClockJump(t *testing.T) {
 	})
 }
 
-// Retention is no sign of consumers, but a consume is, and so is an ack from before a restart.
-func TestFanoutOnly(t *testing.T) {
-	for _, tracked := range []bool{false, true} {
-		inHours(t, func(l *lab) {
-			fanoutOnly := func() (is bool) {
-				l.call(func(e *core) {
-					require.NoError(t, e.LoadStats("t", 0))
-					v, _ := e.Describe("t")
-					is = v.Partitions[0].FanoutOnly
-				})
-				return is
-			}
-			l.mustBoot()
-			l.topic(TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, Expire: tracked})
-			require.False(t, fanoutOnly())
-			l.topic(TopicSpec{Name: "child", Partitions: 1})
-			l.attach("t", "child", 0)
-			l.produce("t", "expires")
-			l.sleep(70 * time.Minute)
-			require.EqualValues(t, 1, l.oldest())
-			require.True(t, fanoutOnly())
-			if tracked {
-				require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 1, FanoutOnly: true})
-			}
-
-			l.requireEmpty("t", 0)
-			require.False(t, fanoutOnly())
-			l.produce("t", "acked", "stuck")
-			require.NoError(t, l.ack(l.mustConsume("t")))
-			stops["graceful"](l)
-			require.False(t, fanoutOnly())
-		})
-	}
+func TestFanoutOnlyRefusesConsumers(t *testing.T) {
+	ctx := t.Context()
+	e, err := Open(t.TempDir(), Options{})
+	require.NoError(t, err)
+	defer e.Close()
+	topic, err := e.CreateTopic(ctx, TopicSpec{Name: "t", FanoutOnly: true})
+	require.NoError(t, err)
+	require.True(t, topic.Tracked)
+	_, err = e.Consume(ctx, ConsumeRequest{Topic: "t", Wait: time.Second})
+	require.ErrorIs(t, err, ErrFanoutOnly)
+	_, err = e.ConsumeBatch(ctx, ConsumeRequest{Topic: "t", Wait: time.Second}, 2)
+	require.ErrorIs(t, err, ErrFanoutOnly)
+	_, err = e.Redrive(ctx, RedriveRequest{Topic: "t"})
+	require.ErrorIs(t, err, ErrFanoutOnly)
 }

@@ -111,8 +111,8 @@ type specInternals struct {
 	// Replicas is the number of copies of each partition: 1, the default, or 3, which needs a
 	// cluster of at least three nodes. It is fixed at creation.
 	Replicas int
-	// Marks are those of the new topic. Whoever sets them must also clear them.
-	Marks metastore.Marks
+	// BackupMs is [metastore.Marks.BackupMs].
+	BackupMs int64
 	// CreatedAt, unless 0, and ModifiedAt are those of a topic that is restored, in Unix seconds.
 	CreatedAt, ModifiedAt int64
 }

@@ -64,6 +64,17 @@ func (e *core) SaveCursors(
 	return e.at(a, func(p *partition.Partition) error { return p.SaveCursors(term, file, sources) })
 }
 
+// SettleCopied settles the messages of a fanout-only topic that its children have; see
+// [partition.Partition.SettleCopied].
+func (e *core) SettleCopied(a dispatch.Address, c private.Copied) (next int64, err error) {
+	next = c.From
+	err = e.at(a, func(p *partition.Partition) (err error) {
+		next, err = p.SettleCopied(c)
+		return err
+	})
+	return next, err
+}
+
 // Senders reports what this node may still send. It may read spill logs.
 func (e *core) Senders() (routing.Senders, error) {
 	if !e.gate.Enter() {

@@ -148,8 +148,8 @@ type TopicSpec struct {
 	// backoff must then be less than the retention.
 	Expire bool
 	// FanoutOnly says that the topic exists only to feed its children. A message is then settled
-	// once every child durably has its copy, and a consume fails. A message that no child has got
-	// stays open.
+	// once every child durably has its copy, and a consume fails with [ErrFanoutOnly]. A message
+	// that no child has got stays open. Only a server links topics and copies their messages.
 	FanoutOnly bool
 	// Backoff lists the delays after a message's first, second and later failures; the last one
 	// repeats. It has at most 16 delays of 0 to a year, in whole milliseconds. By default a failed
@@ -336,7 +336,8 @@ func (s TopicSpec) checked() (metastore.Topic, error) {
 
 // unchecked returns the record for s, with what its settings imply.
 func (s TopicSpec) unchecked() metastore.Topic {
-	t := metastore.Topic{Name: s.Name, Owner: s.Owner, Marks: s.Marks}
+	t := metastore.Topic{Name: s.Name, Owner: s.Owner}
+	t.BackupMs = s.BackupMs
 	metastore.TopicForm.Set(&t, specForm.Get(&s))
 	t.Properties, t.Tags = metastore.NewLabels(s.Properties), metastore.NewLabels(s.Tags)
 	if s.Replicas > 1 {

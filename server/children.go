@@ -73,7 +73,12 @@ func (s *Server) attachChild(x *exchange) error {
 	if req.Remote != "" {
 		return s.attachRemote(x, &req)
 	}
-	parent, err := x.call.AttachChild(x.topic, req.Child, req.DelayMs)
+	force, err := x.flagParam("force")
+	if err != nil {
+		return err
+	}
+	link := broker.NewLink{Parent: x.topic, DelayMs: req.DelayMs, FewerCopies: force}
+	parent, err := x.call.AttachChild(req.Child, link)
 	if err != nil {
 		return err
 	}

@@ -48,6 +48,8 @@ type partitionBody struct {
 	OwnerLiveness   string `json:"owner_liveness,omitempty"`
 	PausedExpiring  bool   `json:"paused_expiring,omitempty"`
 	FanoutOnly      bool   `json:"fanout_only,omitempty"`
+	// Stranded counts the open messages of a fanout-only topic that no child has got.
+	Stranded int64 `json:"stranded_messages,omitempty"`
 	// Spilled counts accepted messages spilled while the partition is unavailable.
 	Spilled int64 `json:"parked_messages,omitempty"`
 	// PinnedBytes estimates the acked messages that a topic with delete_acked still stores.
@@ -125,6 +127,7 @@ func (s *Server) getTopic(x *exchange) error {
 	for i := range view.Partitions {
 		p := &view.Partitions[i]
 		stat := s.partitionBodyOf(p)
+		stat.FanoutOnly = view.Topic.FanoutOnly
 		if view.Topic.Tracked && stat.backlogBody != nil {
 			stat.retriesBody = &retriesBody{Delayed: p.Delayed, Retrying: p.Retrying, Dying: p.Dying}
 			stat.AtLimit = p.AtLimit
@@ -164,7 +167,7 @@ func (s *Server) partitionBodyOf(p *cluster.PartitionStats) partitionBody {
 		Status:          statusOK,
 		Spilled:         p.SpilledMessages,
 		PausedExpiring:  p.PausedExpiring,
-		FanoutOnly:      p.FanoutOnly,
+		Stranded:        p.Stranded,
 		PinnedBytes:     p.PinnedBytes,
 		PinnedBy:        string(p.Pin.By),
 		PinnedNode:      p.Pin.Node,

@@ -73,7 +73,6 @@ paths:
         - {$ref: "#/components/parameters/dedup"}
         - {$ref: "#/components/parameters/ordered_partitions"}
         - {name: Content-Encoding, in: header, schema: {type: string}, description: zstd or gzip.}
-        - {name: X-Narad-Spare, in: header, schema: {type: string}, description: "Sent by a remote child whose parent has workers. An empty topic then holds only copies, which the retention may remove until its first consume."}
       requestBody:
         required: true
         content:
@@ -542,9 +541,12 @@ paths:
       description: >-
         400 for a topic as its own child, or a delay below 0 or above a year. 404 if the parent or
         the child does not exist. 409 if the parent is a child or has 108 children, the child has a
-        parent or children, the schemas differ, or the retention is too short. 503 if the node
-        cannot reach every owner of the parent and every live node, or if accepted messages are
-        still spilled, as they may be for 10 s after a disk has recovered; nothing was linked.
+        parent or children, the schemas differ, the retention is too short, or the child is
+        fanout-only. 503 if the node cannot reach every owner of the parent and every live node, or
+        if accepted messages are still spilled, as they may be for 10 s after a disk has recovered;
+        nothing was linked.
+      parameters:
+        - {name: force, in: query, schema: {type: boolean}, description: "Accepts a child with fewer copies than its parent, which is 409 otherwise."}
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Attach"}}}
@@ -1506,7 +1508,7 @@ components:
         max_size_bytes: {type: integer, format: int64, description: "The size of one copy of the topic at which produces are refused: at least 1048576, or 0 for no limit. They then get 429. A new topic has no limit, unless the server has a default. Acked messages count until they are removed; see `delete_acked`."}
         tracked: {type: boolean, description: "Make a plain topic a job queue, for good. Its messages then have IDs, headers, delays and delivery counts. Each field below turns it on, except for `burst_ms`."}
         expire: {type: boolean, description: "Let the retention remove open messages too. Delays and backoffs must then be shorter than the retention. An SQS queue has it. A plain topic always behaves so, and `false` is 400 there."}
-        fanout_only: {type: boolean, description: "Have no consumers, and finish a message once every child has its copy. A message that no child has got stays open. A consume is 409."}
+        fanout_only: {type: boolean, description: "Have no consumers, and finish a message once every child has its copy. A message that no child has got stays open. A consume is 409, and so is turning it on while workers have a backlog, unless that is forced. A child cannot have it."}
         backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The delays after each failure, of which the last one repeats: at most 16 delays of 0 to 31536000000."}
         max_deliveries: {type: integer, description: "The failures after which a message moves to the dead-letter topic: 1 to 1000, or 0 for none. Set both this and `dead_letter_topic`, or neither."}
         dead_letter_topic: {type: string, description: "The topic for messages that have failed too often. PATCH removes it with `\"\"`, and 0 for `max_deliveries`."}
@@ -1537,7 +1539,7 @@ components:
             owner: {nullable: true, description: "Ignored: the owner is the user who creates the topic."}
             on_behalf_of: {type: string, description: "Makes this user the owner instead, as a restore does. It needs an admin."}
             backup_ms: {type: integer, format: int64, description: "When the backup began from which the topic is restored, in Unix milliseconds. It needs an admin."}
-            replicas: {type: integer, description: "The copies of each message: 1, the default, or 3. It cannot be changed. 3 gets 409 with fewer than three nodes, or with a dead-letter topic that has one copy."}
+            replicas: {type: integer, description: "The copies of each message: 1 or 3. The default is the parent's number, or else 1. It cannot be changed. 3 gets 409 with fewer than three nodes, or with a dead-letter topic that has one copy."}
     TopicChange:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}
@@ -1634,7 +1636,8 @@ components:
         status: {type: string, description: ok or owner_unavailable. In the second case the numbers are meaningless.}
         owner_node: {type: string}
         owner_liveness: {type: string}
-        fanout_only: {type: boolean, description: "The topic has children, and the owner has no sign of consumers."}
+        fanout_only: {type: boolean, description: "The topic's setting."}
+        stranded_messages: {type: integer, format: int64, description: "In a fanout-only topic, the open messages that no child has got."}
         paused_expiring: {type: boolean, description: "The topic expires messages, is paused or limited, and an unacked message has used three quarters of its retention."}
         segments: {type: integer}
         size_bytes: {type: integer, format: int64}

@@ -75,8 +75,9 @@ func ownedBy(c *simcluster.Cluster, m *simcluster.Member) (partition int32) {
 // sendTo makes a request below /v1/topics, requires its status and returns the response's body.
 func sendTo(t *testing.T, m *simcluster.Member, request, body string, status int) string {
 	method, path, _ := strings.Cut(request, " ")
+	resolved := strings.Replace("/v1/topics"+path, "/topics/../", "/", 1)
 	w := httptest.NewRecorder()
-	r := httptest.NewRequest(method, "http://localhost/v1/topics"+path, strings.NewReader(body))
+	r := httptest.NewRequest(method, "http://localhost"+resolved, strings.NewReader(body))
 	r.Header.Set(clientHeader, "test")
 	m.Do(func(n *clusternode.Node) {
 		newServer(n, settings{Cluster: n, Children: n.Fanout, Env: n.Env()}).ServeHTTP(w, r)

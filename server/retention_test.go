@@ -1,8 +1,6 @@
 package server
 
 import (
-	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	clusternode "narad/cluster/node"
-	"narad/cluster/remote"
 	"narad/engine"
 	"narad/internal/testutil/testsize"
 	"narad/sim/simcluster"
@@ -28,73 +25,91 @@ func storedIn(t *testing.T, m *simcluster.Member, topic string) (n int64) {
 	return n
 }
 
-// RTY-03: of linked topics, the retention empties only those whose jobs are done elsewhere.
-func TestCopiesFreeTheirSpace(t *testing.T) {
+// RTY-03: of linked topics, the retention empties only those whose settings say so. Which of them
+// have had workers makes no difference.
+func TestLinkedTopicsKeepTheirJobs(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it simulates hours
-	const expire, parentWorked, childWorked = `,"expire":true`, "t", "c"
 	for _, c := range []struct {
 		name              string
-		nodes             int
-		worked            []string // the topics whose workers have come, and gone again
-		parent, child     string   // more settings
-		then, body        string   // a request that follows the produce
-		status            int
-		inParent, inChild int64 // what is left
+		worked            string // the topic whose workers have come, and gone again
+		parent, child     string // more settings
+		inParent, inChild int64  // what is left
 	}{
-		{name: "no workers yet", inParent: 1, inChild: 1},
-		{name: "the parent only feeds", worked: []string{childWorked}, inChild: 1},
-		{name: "a replica child", worked: []string{parentWorked}, inParent: 1},
-		{name: "both have workers", worked: []string{parentWorked, childWorked}, inParent: 1, inChild: 1},
-		{name: "one node has no replica child", nodes: 1, worked: []string{parentWorked}, inParent: 1, inChild: 1},
-		{name: "a backoff is for workers", worked: []string{parentWorked}, child: `,"backoff_ms":[1]`, inParent: 1, inChild: 1},
-		{name: "the parent expires", worked: []string{parentWorked}, parent: expire, inChild: 1},
-		{name: "the child expires", worked: []string{childWorked}, child: expire, inParent: 1},
-		{
-			name: "a detached child", worked: []string{parentWorked},
-			then: "DELETE /t/children/c", status: 204, inParent: 1, inChild: 1,
-		},
-		{
-			name: "a job of the child's own", worked: []string{parentWorked},
-			then: "POST /c/produce", body: "1", status: 202, inParent: 1, inChild: 2,
-		},
-		{
-			name: "dead letters with a watcher", worked: []string{childWorked},
-			then: "POST ", body: `{"name":"s","max_deliveries":1,"dead_letter_topic":"t"}`, status: 201,
-			inParent: 1, inChild: 1,
-		},
+		{name: "the parent's workers are late", worked: "c", inParent: 1, inChild: 1},
+		{name: "the child's workers are late", worked: "t", inParent: 1, inChild: 1},
+		{name: "a replica child", worked: "t", child: `,"expire":true`, inParent: 1},
+		{name: "the parent only feeds", worked: "c", parent: `,"fanout_only":true`, inChild: 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			simcluster.Run(t, simcluster.Config{Nodes: c.nodes}, func(cl *simcluster.Cluster) {
+			simcluster.Run(t, simcluster.Config{}, func(cl *simcluster.Cluster) {
 				at := cl.Leader()
-				restart := func() { // only the metadata may remember the workers
-					cl.Sleep(5 * time.Second)
-					for _, m := range cl.Members {
-						m.Stop()
-						m.Start()
-						m.AwaitReady()
-					}
-				}
-				poll := func(topic string) {
-					if slices.Contains(c.worked, topic) {
-						sendTo(t, at, "GET /"+topic+"/consume", "", 204)
-					}
-				}
 				sendTo(t, at, "POST ", `{"name":"t",`+hourlyJobs+c.parent+`}`, 201)
-				poll("t")
-				restart()
 				sendTo(t, at, "POST ", `{"name":"c","parent":"t",`+hourlyJobs+c.child+`}`, 201)
-				poll("c")
+				sendTo(t, at, "GET /"+c.worked+"/consume", "", 204)
 				at.Produce("t", 0, "m")
-				if c.then != "" {
-					sendTo(t, at, c.then, c.body, c.status)
-				}
-				restart()
 				cl.Sleep(70 * time.Minute)
 				require.Equal(t, c.inParent, storedIn(t, at, "t"))
 				require.Equal(t, c.inChild, storedIn(t, at, "c"))
 			})
 		})
 	}
+}
+
+// FAN-17: a finished message frees its space as an acked one does, also behind a stranded one.
+func TestFanoutOnlyDeletesAcked(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 1}, func(cl *simcluster.Cluster) {
+		at := cl.Leader()
+		sendTo(t, at, "POST ", `{"name":"t","fanout_only":true,"delete_acked":true,`+hourlyJobs+`}`, 201)
+		at.Produce("t", 0, "stranded")
+		sendTo(t, at, "POST ", `{"name":"c","parent":"t"}`, 201)
+		for range 20 {
+			at.Produce("t", 0, strings.Repeat("x", 100<<10))
+		}
+		cl.Await("the space", 5*time.Minute, func() (freed bool) {
+			at.Do(func(n *clusternode.Node) {
+				stats, _ := n.TopicStats("t", 0)
+				freed = stats.Partitions[0].HighWatermark == 21 && stats.Partitions[0].Bytes < 100<<10
+			})
+			return freed
+		})
+		require.Contains(t, sendTo(t, at, "GET /t", "", 200), `"stranded_messages":1`)
+	})
+}
+
+// FAN-19
+func TestChildIsAsSafeAsItsParent(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(cl *simcluster.Cluster) {
+		at := cl.Leader()
+		sendTo(t, at, "POST ", `{"name":"t","replicas":3}`, 201)
+		cl.Sleep(10 * time.Second)
+		require.Contains(t, sendTo(t, at, "POST ", `{"name":"c","parent":"t"}`, 201), `"replicas":3`)
+		require.NotContains(t, sendTo(t, at, "GET /c", "", 200), "fewer_copies")
+		require.NotContains(t, sendTo(t, at, "POST ", `{"name":"one","parent":"t","replicas":1}`, 201), "replicas")
+
+		sendTo(t, at, "POST ", `{"name":"old"}`, 201)
+		require.Contains(t, sendTo(t, at, "POST /t/children", `{"child":"old"}`, 409), "fewer copies")
+		sendTo(t, at, "POST /t/children?force=true", `{"child":"old"}`, 200)
+		require.Contains(t, sendTo(t, at, "GET /old", "", 200), "fewer_copies")
+		require.Contains(t, sendTo(t, at, "POST /t/children", `{"child":"old"}`, 409), "already")
+	})
+}
+
+// FAN-19, and A7 of package declare.
+func TestDeclaredChildIsAsSafeAsItsParent(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(cl *simcluster.Cluster) {
+		at := cl.Leader()
+		apply := func(topics string, status int) string {
+			return sendTo(t, at, "POST /../apply", `{"file":"topics: {`+topics+`}"}`, status)
+		}
+		apply("dead: {}, c: {parent: t, max-deliveries: 3, dead-letter: dead}, t: {replicas: 3}, old: {}", 200)
+		for _, name := range []string{"c", "dead"} {
+			require.Contains(t, sendTo(t, at, "GET /"+name, "", 200), `"replicas":3`)
+		}
+		cl.Sleep(10 * time.Second)
+		require.Contains(t, apply("old: {parent: t}", 409), `add \"replicas: 1\"`)
+		apply("old: {parent: t, replicas: 1}", 200)
+		apply("old: {parent: t, retention: 30d}", 200) // the link exists
+	})
 }
 
 // RTY-03: a delay child gets its messages from a parent whose retention is shorter than the delay.
@@ -114,67 +129,6 @@ func TestParentWaitsForItsChild(t *testing.T) {
 		at.Start()
 		cl.Sleep(10 * time.Minute)
 		require.Zero(t, storedIn(t, at, "t"))
-	})
-}
-
-// A job that is older than the link is in no child, so it stays, and its topic lacks consumers.
-func TestParentKeepsItsEarlierJobs(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
-	simcluster.Run(t, simcluster.Config{Nodes: 1}, func(cl *simcluster.Cluster) {
-		at := cl.Leader()
-		sendTo(t, at, "POST ", `{"name":"t",`+hourlyJobs+`}`, 201)
-		at.Produce("t", 0, "m")
-		sendTo(t, at, "POST ", `{"name":"c","parent":"t"}`, 201)
-		sendTo(t, at, "GET /c/consume", "", 204)
-		cl.Sleep(70 * time.Minute)
-		require.EqualValues(t, 1, storedIn(t, at, "t"))
-		require.NotContains(t, sendTo(t, at, "GET /t", "", 200), "fanout_only")
-	})
-}
-
-func TestDeadLettersOutlastTheirSource(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
-	simcluster.Run(t, simcluster.Config{Nodes: 1}, func(cl *simcluster.Cluster) {
-		at := cl.Leader()
-		sendTo(t, at, "POST ", `{"name":"dead",`+hourlyJobs+`}`, 201)
-		sendTo(t, at, "POST ", `{"name":"watcher","parent":"dead"}`, 201)
-		sendTo(t, at, "POST ", `{"name":"t","max_deliveries":1,"dead_letter_topic":"dead"}`, 201)
-		sendTo(t, at, "GET /watcher/consume", "", 204)
-		at.Produce("dead", 0, "m")
-		sendTo(t, at, "DELETE /t", "", 204)
-		cl.Sleep(70 * time.Minute)
-		require.EqualValues(t, 1, storedIn(t, at, "dead"))
-	})
-}
-
-func TestRemoteTargetFreesItsSpace(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
-	simcluster.Run(t, simcluster.Config{Nodes: 1}, func(cl *simcluster.Cluster) {
-		at := cl.Leader()
-		want := map[string]int64{"spare": 0, "worked": 1, "used": 2}
-		for topic := range want {
-			sendTo(t, at, "POST ", `{"name":"`+topic+`",`+hourlyJobs+`}`, 201)
-		}
-		at.Produce("used", 0, "a job of its own")
-		cl.Sleep(time.Second)
-		for topic := range want {
-			w := httptest.NewRecorder()
-			r := httptest.NewRequest("POST", "http://localhost/v1/topics/"+topic+"/produce/batch",
-				strings.NewReader(`{"messages":[{"payload":1}]}`))
-			r.Header.Set(clientHeader, "test")
-			r.Header.Set(remote.SpareHeader, "true")
-			at.Do(func(n *clusternode.Node) { newServer(n, settings{Cluster: n, Env: n.Env()}).ServeHTTP(w, r) })
-			require.Equal(t, 202, w.Code, w.Body)
-		}
-		cl.Sleep(time.Second)
-		sendTo(t, at, "GET /worked/consume", "", 200)
-		cl.Sleep(time.Second)
-		at.Stop()
-		at.Start()
-		cl.Sleep(70 * time.Minute)
-		for topic, n := range want {
-			require.Equal(t, n, storedIn(t, at, topic), topic)
-		}
 	})
 }
 

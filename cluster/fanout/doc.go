@@ -41,8 +41,11 @@
 //	    offset. A child therefore drops only what its parent drops, whatever its own settings, and
 //	    only if it has that original. If a repeat arrives first, it takes the original's place.
 //	    A repeat that may have another key is copied only if its original was not.
+//	F13 In a fanout-only parent, the finisher settles a message only if the cursor of every link has
+//	    passed it, and one link has copied it. The links and the setting are confirmed after the
+//	    cursors were read, so no change that preceded the message's produce is missed.
 //
 // Start with sink.go, the contract with a child, and worker.go, which moves one cursor. feed.go
 // runs a partition's workers, links.go attaches and detaches children, and catchup.go lets them
-// catch up first.
+// catch up first. finisher.go serves fanout-only parents.
 package fanout

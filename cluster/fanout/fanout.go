@@ -52,6 +52,8 @@ type Fanout struct {
 	inbox  inbox
 	slots  *copySlots
 
+	finisher finisher
+
 	loop    *env.Loop
 	unwatch func()
 	last    *metastore.State // the last state that the loop applied
@@ -83,6 +85,7 @@ func Start(o Options) *Fanout {
 		slots: newCopySlots(o.Env), loop: o.Env.NewLoop(), sealed: map[metastore.PartitionEpoch]bool{},
 	}
 	f.inbox.fanout = f
+	f.finisher.fanout, f.finisher.loop = f, o.Env.NewLoop()
 	f.last = f.store.State()
 	f.crashed = f.engine.Unclean()
 	f.feeds.Store(new(treemap.Map[*topicFeeds]))
@@ -102,6 +105,7 @@ func (f *Fanout) Close() {
 	f.unwatch()
 	f.loop.Stop()
 	f.stopFeeds(f.parents(), func(*feed) bool { return true })
+	f.finisher.loop.Stop()
 }
 
 // FinalCursors stops sending a sealed partition to remote children for the rest of its epoch, and

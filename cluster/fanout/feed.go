@@ -3,6 +3,7 @@ package fanout
 import (
 	"errors"
 	"io/fs"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/base"
 	"narad/internal/metastore"
 )
 
@@ -53,6 +55,10 @@ type feed struct {
 	workers []*worker  // copy-on-write
 	version uint64     // metastore version of followed
 	unsaved bool
+	// These are for the finisher.
+	fanoutOnly bool        // the topic's setting, as of followed
+	finishFrom base.Offset // where it continues; math.MaxInt64 while it is at work
+	ended      []delivered // by the links that have ended, as far as it has yet to pass them
 }
 
 func startFeed(f *Fanout, at dispatch.Address, state *metastore.State) *feed {
@@ -60,7 +66,7 @@ func startFeed(f *Fanout, at dispatch.Address, state *metastore.State) *feed {
 	d := &feed{
 		fanout: f, at: at, assignment: a, term: state.Leader(a.Group).Term,
 		before: f.last, afterCrash: f.crashed,
-		loop: f.env.NewLoop(), saving: f.env.NewMutex(),
+		loop: f.env.NewLoop(), saving: f.env.NewMutex(), finishFrom: math.MaxInt64,
 	}
 	d.loop.Start("fan-out feed", d.round)
 	return d
@@ -168,6 +174,7 @@ func (d *feed) follow() error {
 	if len(added) > 0 || len(ended) > 0 {
 		d.unsaved = true
 	}
+	d.noteLinksLocked(added, ended)
 	d.mu.Unlock()
 
 	for _, w := range added {

@@ -97,8 +97,8 @@ func (f *Fanout) Detach(parent metastore.Topic, child string, guards ...metastor
 	})
 }
 
-// SetPause pauses a link, or resumes it if pause is zero. The parent's retention does not wait for
-// a paused child. It returns the errors of [metastore.SetPause].
+// SetPause pauses a link, or resumes it if pause is zero. It returns the errors of
+// [metastore.SetPause].
 func (f *Fanout) SetPause(
 	parent metastore.Topic, child string, pause metastore.Pause, guards ...metastore.Guard,
 ) error {

@@ -7,11 +7,12 @@ import (
 )
 
 // Runnable returns how many jobs of a topic could run at once, given enough workers: those that are
-// leased, and the waiting ones that nothing else holds back. It is 0 in a paused topic, and leaves
-// out the partitions that are unavailable. stats must have all partitions, in order.
+// leased, and the waiting ones that nothing else holds back. It is 0 in a paused or fanout-only
+// topic, and leaves out the partitions that are unavailable. stats must have all partitions, in
+// order.
 func Runnable(stats *cluster.TopicStats) int64 {
 	t := &stats.Topic
-	if t.DeliveryPaused {
+	if t.DeliveryPaused || t.FanoutOnly {
 		return 0
 	}
 	var leased, startable int64

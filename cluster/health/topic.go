@@ -14,8 +14,9 @@ type Topic struct {
 	Settings *metastore.Topic
 	// TakesDeadLetters is set if it is the dead-letter topic of another.
 	TakesDeadLetters bool
-	Consumers        int // in a long poll
-	Partitions       []Partition
+	metastore.Family
+	Consumers  int // in a long poll
+	Partitions []Partition
 	// Signs has an entry for each node that has responded. It is nil for a node below
 	// metastore.LevelExpire.
 	Signs []*cluster.Signs
@@ -33,6 +34,7 @@ type Partition struct {
 	Missing     []string // the nodes that lack a current copy
 
 	Retrying, Dying    int64
+	Stranded           int64         // see [private.PartitionView.Stranded]
 	Age                time.Duration // of the oldest message that awaits a consumer's ack
 	LeaseAge           time.Duration // of the oldest lease
 	Bytes, PinnedBytes int64
@@ -48,14 +50,15 @@ type Partition struct {
 func TopicOf(stats *cluster.TopicStats, state *metastore.State) *Topic {
 	t := &Topic{Settings: &stats.Topic, Consumers: stats.Waiting, Signs: stats.Signs, Silent: stats.Silent}
 	t.TakesDeadLetters = state.TakesDeadLetters(stats.Topic.Name)
+	t.Family = state.FamilyOf(t.Settings)
 	t.Schedule = stats.Schedule
 	for i := range stats.Partitions {
-		t.Partitions = append(t.Partitions, partitionOf(&stats.Partitions[i]))
+		t.Partitions = append(t.Partitions, partitionOf(&stats.Partitions[i], t.Settings))
 	}
 	return t
 }
 
-func partitionOf(s *cluster.PartitionStats) Partition {
+func partitionOf(s *cluster.PartitionStats, t *metastore.Topic) Partition {
 	if s.Missing != "" {
 		// An owner that is still opening the partition has no figures yet either.
 		opening := s.Missing == cluster.OwnerUnknown && s.Refused == "" && s.SpilledMessages == 0
@@ -67,6 +70,7 @@ func partitionOf(s *cluster.PartitionStats) Partition {
 		Unavailable:   s.Refused != "" || s.SpilledMessages > 0,
 		Retrying:      s.Retrying,
 		Dying:         s.Dying,
+		Stranded:      s.Stranded,
 		LeaseAge:      millis(s.OldestLeaseMs),
 		Bytes:         s.Bytes,
 		PinnedBytes:   s.PinnedBytes,
@@ -76,7 +80,7 @@ func partitionOf(s *cluster.PartitionStats) Partition {
 		Expiring:      s.PausedExpiring,
 		LedgerFailing: s.LedgerFailing,
 	}
-	if !s.FanoutOnly { // otherwise nobody is waiting for its messages
+	if !s.AwaitsOnlyChildren(t) {
 		p.Age = millis(s.OldestAgeMs)
 	}
 	if s.Replication != nil {

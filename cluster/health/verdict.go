@@ -23,6 +23,7 @@ const (
 	Damaged       Kind = "damaged"
 	LedgerFailing Kind = "ledger_failing"
 	MissingCopy   Kind = "missing_copy"
+	FewerCopies   Kind = "fewer_copies"
 	Full          Kind = "full"
 	NearlyFull    Kind = "nearly_full"
 	Pinned        Kind = "pinned"
@@ -38,6 +39,7 @@ const (
 	Dying         Kind = "dying"
 	DeadLetters   Kind = "dead_letters"
 	NoConsumers   Kind = "no_consumers"
+	Stranded      Kind = "stranded"
 	Behind        Kind = "behind"
 	MissedRun     Kind = "missed_run"
 )
@@ -89,9 +91,12 @@ func (t *Topic) Verdict() (v Verdict) {
 	j.copies(&v)
 	j.size(&v)
 	j.retention(&v)
-	if t.Settings.DeliveryPaused { // which explains why nothing is delivered
+	switch {
+	case t.Settings.FanoutOnly:
+		j.stranded(&v)
+	case t.Settings.DeliveryPaused: // which explains why nothing is delivered
 		v.add(Paused, false, "paused")
-	} else {
+	default:
 		j.blocks(&v)
 		j.consumers(&v)
 	}
@@ -142,6 +147,7 @@ func (j *judge) addPartition(p *Partition) {
 	s.Leased += p.Leased
 	s.Retrying += p.Retrying
 	s.Dying += p.Dying
+	s.Stranded += p.Stranded
 	s.Bytes += p.Bytes
 	s.PinnedBytes += p.PinnedBytes
 	s.ExemptBytes += p.ExemptBytes
@@ -200,6 +206,10 @@ func (j *judge) copies(v *Verdict) {
 	}
 	if len(j.sum.Missing) > 0 {
 		v.add(MissingCopy, false, "%s", MissingCopies(j.sum.Missing))
+	}
+	if j.FewerCopies {
+		v.add(FewerCopies, false, "has fewer copies than its parent").Remedy = "one lost disk would " +
+			"lose its messages; to avoid that, move its workers to a new child, which gets three"
 	}
 }
 
@@ -294,8 +304,33 @@ func (j *judge) consumers(v *Verdict) {
 	seen := s.Leased > 0 || j.Consumers > 0 || within(j.signs.SinceConsumerMs, idleFor)
 	absent := !seen && !j.signsLack && !j.Silent
 	if s.Waiting > 0 && s.Age >= idleFor && absent && s.WaitingFor == "" && !j.TakesDeadLetters {
-		v.add(NoConsumers, false, "no consumers")
+		j.noConsumers(v)
 	}
+}
+
+// noConsumers names the setting for a topic that has none by design. The target of a remote child
+// looks like any other topic.
+func (j *judge) noConsumers(v *Verdict) {
+	p := v.add(NoConsumers, false, "no consumers")
+	switch {
+	case j.IsParent:
+		p.Text += " (if it only feeds its children, set --fanout-only)"
+	case j.Settings.Expires():
+	case j.IsChild:
+		p.Text += " (if it is only a spare copy, set --expire)"
+	default:
+		p.Remedy = "start a worker; if the topic is only the target of a remote child, set --expire"
+	}
+}
+
+// stranded judges a fanout-only topic, which has no consumers.
+func (j *judge) stranded(v *Verdict) {
+	if j.sum.Stranded == 0 {
+		return
+	}
+	p := v.add(Stranded, false, "%s that no child has got",
+		english.Plural(int(j.sum.Stranded), "message", ""))
+	p.Remedy = `they stay until you remove them; to pass them on, see "narad topic attach --help"`
 }
 
 // isFailing reports whether the topic's latest deliveries have all failed, or nearly all.
@@ -342,7 +377,7 @@ func (j *judge) ages(v *Verdict) {
 		v.add(Dying, false, "%s cannot reach the dead-letter topic",
 			english.Plural(int(s.Dying), "dying message", ""))
 	}
-	if j.TakesDeadLetters && s.Waiting > 0 {
+	if j.TakesDeadLetters && s.Waiting > 0 && !j.Settings.FanoutOnly {
 		v.add(DeadLetters, false, "%s", english.Plural(int(s.Waiting), "dead letter", ""))
 	}
 	// A topic that meets its limit only now and then is still behind.

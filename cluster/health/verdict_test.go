@@ -104,14 +104,29 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-func TestParentWithoutConsumersIsHealthy(t *testing.T) {
-	stats := cluster.TopicStats{Partitions: []cluster.PartitionStats{{
+// The age of a fanout-only topic's backlog is its children's delay, unless some of it is stranded.
+func TestFanoutOnlyParent(t *testing.T) {
+	stats := cluster.TopicStats{Topic: metastore.Topic{FanoutOnly: true}}
+	stats.Partitions = []cluster.PartitionStats{{
 		PartitionView: private.PartitionView{LogKnown: true, ConsumerKnown: true, HighWatermark: 5, Committed: -1},
-		OldestAgeMs:   60_000,
-	}}}
-	require.NotEmpty(t, TopicOf(&stats, &metastore.State{}).Verdict())
-	stats.Partitions[0].FanoutOnly = true
+		OldestAgeMs:   3_600_000,
+	}}
 	require.Empty(t, TopicOf(&stats, &metastore.State{}).Verdict())
+	stats.Partitions[0].Stranded = 2
+	v := TopicOf(&stats, &metastore.State{}).Verdict()
+	require.Equal(t, []Kind{Stranded, Behind}, []Kind{v[0].Kind, v[1].Kind})
+	require.Equal(t, "2 messages that no child has got", v[0].Text)
+}
+
+func TestNoConsumersNamesTheSetting(t *testing.T) {
+	idle := []Partition{{Backlog: Backlog{Waiting: 1}, Age: time.Minute}}
+	keeps := &metastore.Topic{Retry: metastore.Retry{Tracked: true}}
+	problem := func(family metastore.Family) TopicProblem {
+		return (&Topic{Settings: keeps, Family: family, Partitions: idle}).Verdict()[0]
+	}
+	require.Contains(t, problem(metastore.Family{IsParent: true}).Text, "--fanout-only")
+	require.Contains(t, problem(metastore.Family{IsChild: true}).Text, "--expire")
+	require.Contains(t, problem(metastore.Family{}).Remedy, "--expire")
 }
 
 func TestPartitionThatIsOpeningIsNoProblem(t *testing.T) {

@@ -32,11 +32,7 @@ type Request struct {
 	Username, Password string // empty: no credentials
 	Body               []byte
 	Zstd               bool // Body is compressed
-	Spare              bool // send [SpareHeader]
 }
-
-// SpareHeader tells a target that a batch has second copies of jobs that the source's workers take.
-const SpareHeader = "X-Narad-Spare"
 
 // Response is the response to a [Request].
 type Response struct {

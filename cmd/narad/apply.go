@@ -23,8 +23,8 @@ func (a *app) applyCommand() *cobra.Command {
 		Short: "Create and change topics to match a file",
 		Long: `Create the topics and SQS queues that a YAML file declares, and change the settings in which they
 differ from it. No topic is deleted, and a setting that the file does not name keeps its value. If
-the file is rejected, nothing changes. A shorter retention or "expire: true" needs --force if it
-would delete open messages; the error counts them.
+the file is rejected, nothing changes. A shorter retention, "expire: true" or "fanout-only: true"
+needs --force if it would delete open messages; the error counts them.
 
   topics:
     orders:
@@ -59,6 +59,9 @@ docs/guides/declare.md has those of a queue.`,
 					t, _ := c.Topic(cmd.Context(), r.Name) // the change has been made
 					a.warnOfKeptMessages(t)
 				}
+				if !o.DryRun && slices.ContainsFunc(r.Settings, isParent) {
+					a.adviseOnLinkOf(cmd.Context(), c, r.Name)
+				}
 			}
 			if asJSON {
 				return a.printJSON(results)
@@ -79,6 +82,8 @@ func isLimit(d client.AppliedSetting) bool {
 }
 
 func isSizeLimit(d client.AppliedSetting) bool { return d.Name == "max-size" }
+
+func isParent(d client.AppliedSetting) bool { return d.Name == "parent" }
 
 // readDeclarations reads the file that --file names.
 func (a *app) readDeclarations(name string) (text []byte, err error) {

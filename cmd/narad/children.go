@@ -38,12 +38,21 @@ func (a *app) attachCommand() *cobra.Command {
 	var delay time.Duration
 	var remote, remoteTopic, from string
 	var lanes int
-	var dryRun bool
+	var dryRun, force bool
 	cmd := &cobra.Command{
 		Use:   "attach PARENT CHILD",
 		Short: "Start copying a topic's messages to a child topic",
-		Args:  args(2, 2, "a parent and a child"),
-		RunE: func(cmd *cobra.Command, names []string) error {
+		Long: `Start copying the messages that are produced to a topic from now on to a child topic. A child
+that has fewer copies than its parent needs --force.
+
+A parent with --fanout-only keeps the messages that no child has got, such as those from before the
+first attach. These commands pass them on. A child that lags also gets again what it lacks now.
+
+  narad message export PARENT -o rest.jsonl &&
+    narad message rm PARENT --all &&
+    narad message import PARENT -f rest.jsonl --copy-to-children`,
+		Args: args(2, 2, "a parent and a child"),
+		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			f := cmd.Flags()
 			o := client.AttachOptions{
 				Delay:       delay,
@@ -52,11 +61,17 @@ func (a *app) attachCommand() *cobra.Command {
 				From:        given(f, "from", from),
 				Lanes:       given(f, "lanes", lanes),
 				DryRun:      given(f, "dry-run", dryRun),
+				Force:       force,
 			}
-			return a.changeLink(names[0], names[1], func(l client.Link) (json.RawMessage, error) {
-				return l.Attach(cmd.Context(), o)
-			})
-		},
+			response, err := c.Link(names[0], names[1]).Attach(cmd.Context(), o)
+			if err != nil {
+				return err
+			}
+			if !dryRun {
+				a.adviseOnLinkOf(cmd.Context(), c, names[1])
+			}
+			return a.printJSON(response)
+		}),
 	}
 	f := cmd.Flags()
 	durationVar(f, &delay, "delay", 0, "delay before each message is copied")
@@ -67,7 +82,32 @@ func (a *app) attachCommand() *cobra.Command {
 		"unconsumed or earliest")
 	f.IntVar(&lanes, "lanes", 1, "number of concurrent requests, 1 to 8")
 	f.BoolVar(&dryRun, "dry-run", false, "validate the request without attaching")
+	f.BoolVar(&force, "force", false, "attach even if the child has fewer copies than the parent")
 	return cmd
+}
+
+// adviseOnLink names the settings for the two ends of a new link, if one is to have no workers.
+// It says nothing if the user may not read the parent.
+func (a *app) adviseOnLink(parent, child client.Topic) {
+	if parent.Name == "" || parent.FanoutOnly {
+		return
+	}
+	advice := fmt.Sprintf("if %s will have no workers, set --fanout-only on it", parent.Name)
+	switch isRemote := child.Partitions == 0; {
+	case isRemote:
+		advice += "; if the remote topic will have none, --expire"
+	case child.Tracked && !child.Expire:
+		advice += fmt.Sprintf("; if %s is only a spare copy, --expire", child.Name)
+	}
+	a.note("%s", advice)
+}
+
+// adviseOnLinkOf is adviseOnLink for a child that has been linked by now.
+func (a *app) adviseOnLinkOf(ctx context.Context, c *client.Client, name string) {
+	if child, _ := c.Topic(ctx, name); child.Parent != "" {
+		parent, _ := c.Topic(ctx, child.Parent)
+		a.adviseOnLink(parent, child)
+	}
 }
 
 func (a *app) detachCommand() *cobra.Command {

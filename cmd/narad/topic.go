@@ -41,8 +41,8 @@ func (a *app) topicAddCommand() *cobra.Command {
 		Short: "Create a topic",
 		Args:  args(1, 1, "the name of one topic"),
 		Long: `Create a topic. The defaults shown are those of a server whose configuration sets no others. A
-topic with --parent has as many partitions as its parent by default. One with a concurrency, a rate
-or fairness has one partition by default.
+topic with --parent has as many partitions and copies as its parent by default. One with a
+concurrency, a rate or fairness has one partition by default.
 
 The topic is a job queue: a failing job holds up no other, and no job expires. --plain makes a log
 with leases instead, which is a little faster. It has no retry settings, IDs, headers or delays; a
@@ -69,15 +69,17 @@ A missing --dead-letter topic is created.`,
 			if err != nil {
 				return err
 			}
-			if plain && parent != "" {
-				if p, _ := c.Topic(cmd.Context(), parent); p.Tracked { // the creation reports any problem
-					return fmt.Errorf("%s cannot be plain, because its parent %s is not", spec.Name, parent)
-				}
+			var p client.Topic
+			if parent != "" {
+				p, _ = c.Topic(cmd.Context(), parent) // the creation reports any problem
+			}
+			if plain && p.Tracked {
+				return fmt.Errorf("%s cannot be plain, because its parent %s is not", spec.Name, parent)
 			}
 			create := func() (client.Topic, error) {
 				return c.CreateTopic(cmd.Context(), spec)
 			}
-			target := deadLetterSpec(spec.DeadLetterTopic, replicas, spec.Retry)
+			target := deadLetterSpec(spec.DeadLetterTopic, cmp.Or(replicas, p.Replicas), spec.Retry)
 			made, err := a.withDeadLetterTopic(cmd.Context(), c, target, create)
 			if err != nil {
 				return err
@@ -87,6 +89,7 @@ A missing --dead-letter topic is created.`,
 				return err
 			}
 			a.adviseOnNew(cmd.Context(), made)
+			a.adviseOnLink(p, made)
 			return nil
 		},
 	}
@@ -108,8 +111,8 @@ func isTracked(spec client.TopicSpec, plain, namesExpire bool) (bool, error) {
 	needsTracking := namesExpire || !reflect.ValueOf(spec.Retry).IsZero() ||
 		spec.Schedule != "" || spec.Fair || limits.NeedsFair() || limits.Concurrency != 0 || limits.Rate.IsSet()
 	if plain && needsTracking {
-		return false, usagef("a plain topic cannot be tracked or ordered, or have --expire, retry settings, " +
-			"limits or a schedule")
+		return false, usagef("a plain topic cannot be tracked or ordered, or have --expire, --fanout-only, " +
+			"retry settings, limits or a schedule")
 	}
 	return needsTracking || !plain && spec.MaxAckedAhead == 0, nil
 }
@@ -141,11 +144,11 @@ func (a *app) topicEditCommand() *cobra.Command {
 Settings without a flag are unchanged, and "=false" turns one off, as in --fair=false. The partition
 count can only grow. A new schema must accept everything that the old one accepts. The visibility
 timeout of a plain topic cannot be changed. A shorter retention or --expire needs --force if it
-would delete open messages. A missing --dead-letter topic is created, and none also removes
---max-deliveries.
+would delete open messages, and so does --fanout-only if workers have a backlog. A missing
+--dead-letter topic is created, and none also removes --max-deliveries.
 
-A retry setting, a concurrency, a rate, fairness or a schedule makes a plain topic tracked, and
-either concurrency turns on --durable-leases. Neither can be undone.`,
+A retry setting, --fanout-only, a concurrency, a rate, fairness or a schedule makes a plain topic
+tracked, and either concurrency turns on --durable-leases. Neither can be undone.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			patch, err := a.topicPatch(cmd.Flags(), schema, base)
@@ -192,7 +195,7 @@ either concurrency turns on --durable-leases. Neither can be undone.`,
 	return cmd
 }
 
-const forceRetentionUsage = "change the retention or expiry even if that deletes open messages"
+const forceRetentionUsage = "change the retention, expire or fanout-only even if that deletes open messages"
 
 // topicPatch validates the flags of "topic edit" and converts those that the user has set.
 func (a *app) topicPatch(f *pflag.FlagSet, schema string, base int) (patch client.TopicPatch, err error) {

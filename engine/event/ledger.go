@@ -120,13 +120,17 @@ type (
 		Entry       ledger.Entry
 		Target      string
 	}
+	// HandedOn reports a message of a fanout-only topic that was settled because the children have
+	// it. Only a detailed listener gets it.
+	HandedOn struct {
+		Key         base.Key
+		Incarnation base.Incarnation
+		Offset      base.Offset
+	}
 	// OpenExpired reports that retention has removed Count messages that were still open.
 	OpenExpired struct {
 		Key   base.Key
 		Count int64
-		// FanoutOnly means that the topic has no sign of consumers, and is a parent or a spare
-		// copy.
-		FanoutOnly bool
 	}
 )
 
@@ -181,6 +185,7 @@ func (LedgerCut) IsEvent()      {}
 func (LedgerFailed) IsEvent()   {}
 func (Forwarding) IsEvent()     {}
 func (DeadLettered) IsEvent()   {}
+func (HandedOn) IsEvent()       {}
 func (OpenExpired) IsEvent()    {}
 
 // LeaseConfirmed reports that a live lease of a tracked topic has reached its consumer, so that its

@@ -55,6 +55,30 @@ func (l *Ledger) Stats(hw int64) Stats {
 	return s
 }
 
+// CountBelow returns the number of open messages below an offset. It leaves out those in a run that
+// also spans later offsets. If there are any, it takes time linear in the entries.
+func (l *Ledger) CountBelow(end int64) (n int64) {
+	if l.Frontier()+1 >= end {
+		return 0
+	}
+	for e := range l.Entries(0) {
+		if e.Offset < end {
+			n++
+		}
+	}
+	for _, r := range l.runs {
+		if r.High <= end {
+			n += r.Count - r.Cursor
+		}
+	}
+	if end > l.mark { // all unread records, but for those that are inherited as settled
+		first, _ := slices.BinarySearch(l.inherited, l.mark)
+		last, _ := slices.BinarySearch(l.inherited, end)
+		n += end - l.mark - int64(last-first)
+	}
+	return n
+}
+
 // Startable returns how many waiting messages their keys would let start at once: in an ordered
 // ledger the first of each key, and in a fair one as many as each key's limits allow. A key's rate
 // counts for a second. The keys of unread records are not known, so those count as one message, and

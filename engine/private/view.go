@@ -23,6 +23,7 @@ type TopicView struct {
 	EstimatedBytes int64 `json:",omitzero"`
 	// Schedule is nil if the topic has none.
 	Schedule *schedule.Status `json:"-"`
+	Family   metastore.Family `json:"-"`
 }
 
 // PartitionView is the in-memory state of a partition.
@@ -76,8 +77,9 @@ type PartitionView struct {
 	// PausedExpiring reports that the topic is paused or limited, and retention will soon remove
 	// unsettled messages of this partition.
 	PausedExpiring bool `json:",omitzero"`
-	// FanoutOnly reports that the topic has children, and no sign of consumers on this node.
-	FanoutOnly bool `json:",omitzero"`
+	// Stranded counts the open messages of a fanout-only topic that no child has got or will get.
+	// It may be too low while others wait for a child.
+	Stranded int64 `json:",omitzero"`
 	// Written reports that the lease table is open and fully written to its files, though not
 	// necessarily synced.
 	Written bool
@@ -118,10 +120,16 @@ func (v *PartitionView) Lag() int64 {
 	return max(v.HighWatermark-v.Committed-1, 0)
 }
 
+// AwaitsOnlyChildren reports whether the partition's open messages wait for nothing but the
+// children of t, its topic. Their age is then a child's delay or lag, and says nothing about t.
+func (v *PartitionView) AwaitsOnlyChildren(t *metastore.Topic) bool {
+	return t.FanoutOnly && v.Stranded == 0
+}
+
 // Missed returns the number of unconsumed messages removed by retention that the frontier has not
 // yet passed, or 0 if unknown. A tracked topic reports them with event.OpenExpired instead.
 func (v *PartitionView) Missed() int64 {
-	if !v.LogKnown || !v.ConsumerKnown || v.Tracked || v.FanoutOnly {
+	if !v.LogKnown || !v.ConsumerKnown || v.Tracked {
 		return 0
 	}
 	return max(v.Oldest-v.Committed-1, 0)

@@ -32,7 +32,7 @@
 //	M10 No change exceeds any member's feature level.
 //	M11 A child has one parent and no children, and parent and child refer to each other. The
 //	    child has its parent's schema versions. If the parent expires messages, its
-//	    retention exceeds the child's delay by at least an hour.
+//	    retention exceeds the child's delay by at least an hour. A child is not fanout-only.
 //	M12 A guarded change is applied only to a state that its guards have accepted.
 //	M13 The children and the dead-letter topic of a tracked topic are tracked. A dead-letter
 //	    topic exists, is not a child and has no schema. Dead-letter and fan-out links form no

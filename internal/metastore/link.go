@@ -84,6 +84,38 @@ func (s *State) Children(parent string) []Link {
 	return nil
 }
 
+// IsFanoutOnly reports whether a topic exists and has [Topic.FanoutOnly].
+func (s *State) IsFanoutOnly(name string) bool {
+	e := s.entry(name)
+	return e != nil && e.FanoutOnly
+}
+
+// ChildNames returns the names of a parent's children, local and remote, oldest first.
+func (s *State) ChildNames(parent string) (names []string) {
+	for _, l := range s.Children(parent) {
+		names = append(names, l.Child)
+	}
+	return names
+}
+
+// HasFewerCopies reports whether t would be less safe as a child than its parent is.
+func (t *Topic) HasFewerCopies(parent *Topic) bool { return t.Replicas < parent.Replicas }
+
+// Family is a topic's place among the fan-out links. It names no topic.
+type Family struct {
+	IsParent, IsChild bool
+	FewerCopies       bool // than its parent
+}
+
+// FamilyOf returns the family of t.
+func (s *State) FamilyOf(t *Topic) Family {
+	parent := s.entry(s.Parent(t.Name))
+	return Family{
+		IsParent: len(s.Children(t.Name)) > 0, IsChild: parent != nil,
+		FewerCopies: parent != nil && t.HasFewerCopies(&parent.Topic),
+	}
+}
+
 // Link returns the link between two topics.
 func (s *State) Link(parent, child string) (Link, bool) {
 	links := s.Children(parent)
@@ -135,6 +167,19 @@ func (s *State) fits(l *Link, parent *Topic) error {
 	}
 	return phrase.Errorf("%w: the delay of %v needs a retention of %d ms or more in %s, not %d ms",
 		ErrLinkConflict, phrase.Topic(l.Child), needs, parent.Name, parent.RetentionMs)
+}
+
+// checkFanoutOnly returns an error if a topic cannot have that setting. A child can have no
+// children, so none of its messages would ever be finished.
+func (s *State) checkFanoutOnly(e *entry) error {
+	switch {
+	case !e.FanoutOnly:
+		return nil
+	case e.Parent != "":
+		return phrase.Errorf("%w: a child cannot have {fanout_only}, because it can have no children",
+			ErrLinkConflict)
+	}
+	return s.Knows(LevelFanoutOnly)
 }
 
 // checkLinks checks that parents and children in a loaded state refer to each other.

@@ -121,13 +121,9 @@ func (s *State) propagateRetry(name string, before *entry) error {
 			return err
 		}
 	}
-	if e != nil && e.FanoutOnly {
-		if err := s.Knows(LevelFanoutOnly); err != nil {
-			return err
-		}
-	}
 	if e != nil {
-		if err := cmp.Or(s.checkReplication(e), s.checkScheduling(e)); err != nil {
+		err := cmp.Or(s.checkReplication(e), s.checkScheduling(e), s.checkFanoutOnly(e))
+		if err != nil {
 			return err
 		}
 	}
@@ -142,10 +138,7 @@ func (s *State) propagateRetry(name string, before *entry) error {
 		return nil // nothing tracked leads here, so no dead letter does
 	}
 	s.trackDownstream(name, before)
-	// Dead letters are jobs of their topic's own, also once the link has gone.
-	if m := s.Marks(e.DeadLetterTopic); (m.Unconsumed || m.Spare) && s.Knows(LevelExpire) == nil {
-		s.editEntry(e.DeadLetterTopic).Marks = Marks{BackupMs: m.BackupMs}
-	}
+	s.unmarkTarget(e.DeadLetterTopic)
 	// The rest of the state was valid, so a fault must be in a link to or from this topic.
 	if err := s.checkRetry(e); err != nil || !s.TakesDeadLetters(name) {
 		return err

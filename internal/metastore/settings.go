@@ -63,7 +63,8 @@ var Settings = []Setting{{
 }, {
 	Name: "fanout_only", Flag: "fanout-only", Field: "FanoutOnly", Unit: UnitBool,
 	Help: "have no consumers, and finish a message once every child has its copy",
-	More: "A message that no child has got stays open. A consume is 409.",
+	More: "A message that no child has got stays open. A consume is 409, and so is turning it on " +
+		"while workers have a backlog, unless that is forced. A child cannot have it.",
 }, {
 	Name: "backoff_ms", Flag: "backoff", Field: "Backoff", Unit: UnitDelays, Max: MaxDelayMs,
 	Help: "the delays after each failure, of which the last one repeats",

@@ -111,8 +111,6 @@ type Broker struct {
 	producing     atomic.Int64 // produces and redrives in flight
 	produceLogged atomic.Int64 // when a failed produce was last logged, in Unix ns
 
-	marker marker
-
 	unreadableLogged stamp // when an access key that cannot be decrypted was last logged
 
 	stopping context.Context // cancelled when shutdown begins

@@ -138,6 +138,7 @@ var (
 		{engine.ErrTopicExists, CodeTopicExists},
 		{engine.ErrNotTracked, CodeNotTracked},
 		{engine.ErrPaused, CodeConflict},
+		{engine.ErrFanoutOnly, CodeConflict},
 		{engine.ErrLimited, CodeConflict},
 		{engine.ErrNoDeadLetterTopic, CodeNoDeadLetterTopic},
 		{engine.ErrLeaseGone, CodeLeaseGone},

@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"narad/cluster"
@@ -13,8 +14,9 @@ import (
 	"narad/internal/phrase"
 )
 
-// This file enforces B7. A request can drop open messages as a side effect in two ways: it cuts a
-// child off from what its parent still holds for it, or it makes messages expire sooner (RET-11).
+// This file enforces B7. A request can drop open messages as a side effect in three ways: it cuts a
+// child off from what its parent still holds for it, it makes messages expire sooner (RET-11), or
+// it makes a topic fanout-only whose workers have a backlog (FAN-18).
 
 // ErrLoss is the cause of an error that refuses such a request. Forcing the request accepts the
 // loss.
@@ -78,6 +80,7 @@ func describeLag(c *fanout.Child) string {
 type Loss struct {
 	Unacked  int64
 	Uncopied int64 // those that some child lacks, acked or not
+	Unworked int64 // those that workers would not get, because the topic becomes fanout-only
 	Unknown  int   // partitions that could not be counted
 }
 
@@ -90,6 +93,9 @@ func (l Loss) String() string {
 	if l.Uncopied > 0 {
 		parts = append(parts, fmt.Sprintf("%d messages that a child still lacks", l.Uncopied))
 	}
+	if l.Unworked > 0 {
+		parts = append(parts, fmt.Sprintf("%d open jobs of the topic's own workers", l.Unworked))
+	}
 	if l.Unknown > 0 {
 		parts = append(parts,
 			fmt.Sprintf("an unknown number of messages in %d partitions that cannot be asked", l.Unknown))
@@ -101,9 +107,12 @@ func (l Loss) String() string {
 // after the change is as much of a surprise as one that goes at once.
 const lossMarginMs = 30 * 60 * 1000
 
-// LossFrom counts the messages that a patch would make expire soon, or before they are due. The
-// user must be allowed to make the change.
+// LossFrom counts the messages that a patch would take from their workers, or make expire soon or
+// before they are due. The user must be allowed to make the change.
 func (c *Call) LossFrom(name string, patch engine.TopicPatch) (Loss, error) {
+	if loss, err := c.lossToWorkers(name, patch); err != nil || loss != (Loss{}) {
+		return loss, err
+	}
 	retentionMs, sooner, err := c.expiresSooner(name, patch)
 	if !sooner {
 		return Loss{}, err
@@ -119,6 +128,9 @@ func (c *Call) LossFrom(name string, patch engine.TopicPatch) (Loss, error) {
 // EventualLossFrom is like [Call.LossFrom], but counts the messages of any age. They are lost if
 // their consumers stay away.
 func (c *Call) EventualLossFrom(name string, patch engine.TopicPatch) (Loss, error) {
+	if loss, err := c.lossToWorkers(name, patch); err != nil || loss != (Loss{}) {
+		return loss, err
+	}
 	retentionMs, sooner, err := c.expiresSooner(name, patch)
 	if !sooner {
 		return Loss{}, err
@@ -132,11 +144,46 @@ func (c *Call) EventualLossFrom(name string, patch engine.TopicPatch) (Loss, err
 		p := &stats.Partitions[i]
 		p.Expired = nil
 		if p.Missing == "" && p.ConsumerKnown {
-			unacked := max(p.Unsettled(), 0) + p.Delayed + p.Dying + p.SpilledMessages
-			p.Expired = &private.Expired{End: p.HighWatermark, Unacked: unacked}
+			p.Expired = &private.Expired{End: p.HighWatermark, Unacked: openIn(p)}
 		}
 	}
 	return c.b.lossIn(stats), nil
+}
+
+func openIn(p *cluster.PartitionStats) int64 {
+	return max(p.Unsettled(), 0) + p.Delayed + p.Dying + p.SpilledMessages
+}
+
+// lossToWorkers counts the open messages of a topic that a patch makes fanout-only, if there is any
+// sign that it has workers. The signs only ever refuse a change, so they may err on the safe side.
+func (c *Call) lossToWorkers(name string, patch engine.TopicPatch) (loss Loss, _ error) {
+	if patch.FanoutOnly == nil || !*patch.FanoutOnly {
+		return loss, nil
+	}
+	if t, err := c.Managed(name); err != nil || t.FanoutOnly {
+		return loss, err
+	}
+	c.b.queue.FlushDispatch(name)
+	stats, err := c.b.queue.Examine(name)
+	if err != nil {
+		return loss, err
+	}
+	hasPolled := func(s *cluster.Signs) bool { return s != nil && s.SinceConsumerMs > 0 }
+	hasWorkers := stats.Waiting > 0 || slices.ContainsFunc(stats.Signs, hasPolled)
+	for i := range stats.Partitions {
+		p := &stats.Partitions[i]
+		if p.Missing != "" || !p.ConsumerKnown {
+			loss.Unknown++
+			continue
+		}
+		loss.Unworked += openIn(p)
+		hasAcks := p.Committed >= p.Oldest || p.AckedAhead > 0
+		hasWorkers = hasWorkers || hasAcks || p.Leases > 0 || p.Retrying > 0
+	}
+	if !hasWorkers {
+		loss.Unworked = 0
+	}
+	return loss, nil
 }
 
 // expiresSooner returns a topic's retention after a patch, and whether open messages then expire
@@ -193,5 +240,9 @@ func (c *Call) requireNoLoss(name string, patch engine.TopicPatch) error {
 	if err != nil || loss == (Loss{}) {
 		return err
 	}
-	return lossError("nothing was changed: the retention would delete %v; use {force} to accept that", loss)
+	cause := phrase.Sprintf("the retention")
+	if patch.FanoutOnly != nil && loss.Unacked+loss.Uncopied == 0 {
+		cause = phrase.Field("fanout_only")
+	}
+	return lossError("nothing was changed: %v would delete %v; use {force} to accept that", cause, loss)
 }

@@ -84,11 +84,9 @@ func (c *Call) ActOnMessages(topic string, a private.NamedAction, to string) (re
 	if a.Verb == private.VerbRedrive {
 		r := engine.RedriveRequest{Topic: topic, To: to}
 		if err = c.admitRedrive(&r); err == nil {
-			c.b.markIfUnconsumed(topic)
 			results, err = c.b.queue.RedriveMessages(r, a)
 		}
 	} else if err = c.admitNamed(pageMemory); err == nil {
-		c.b.markIfUnconsumed(topic)
 		results, err = c.b.queue.ActOnMessages(topic, a)
 	}
 	c.logAction(topic, a, to, results)

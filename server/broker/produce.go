@@ -19,7 +19,6 @@ const smallBody = 64 << 10
 // produceState is what a produce keeps between its steps.
 type produceState struct {
 	counted   bool // the call is admitted, and included in Broker.producing
-	spare     bool // see NoteSpareCopies
 	restoring bool // see AdmitRestore
 
 	assumes bool  // AssumeOrdered has been called
@@ -298,10 +297,10 @@ func (c *Call) PrepareBatch(topic string, messages []engine.Message, bodySize in
 	if err := c.reserveAttributes(messages, bodySize); err != nil {
 		return err
 	}
-	if c.produce.restoring {
-		c.b.noteOwnJob(topic)
-	} else if err := c.admitDirect(topic); err != nil {
-		return err
+	if !c.produce.restoring {
+		if err := c.admitDirect(topic); err != nil {
+			return err
+		}
 	}
 
 	for i := range messages {
@@ -442,9 +441,6 @@ func attributeBytes(messages []engine.Message) (size int64) {
 func (c *Call) admitDirect(topic string) error {
 	if c.b.state().IsRestoring() {
 		return errRestoring
-	}
-	if !c.produce.spare {
-		c.b.noteOwnJob(topic)
 	}
 	return c.b.rejectDelayChild(topic)
 }

@@ -64,8 +64,8 @@ func (c *Call) ReceiveTopics(r *TopicsRequest, enc Encoder) error {
 	return engine.ErrEmpty
 }
 
-// admitSources sets the error of each source that the user may not consume from or that does not
-// exist, and the visibility of the others.
+// admitSources sets the error of each source that the user may not consume from, that does not
+// exist or that is fanout-only, and the visibility of the others.
 //
 // It does not ask the leader about a topic that this node does not know, since the other topics
 // would have to wait for that.
@@ -83,10 +83,11 @@ func (c *Call) admitSources(r *TopicsRequest) {
 			s.Err = fmt.Errorf("%w: %.255q", engine.ErrTopicNotFound, s.Topic)
 			continue
 		}
-		c.receive.granted = append(c.receive.granted, s.Topic)
-		if t.Unconsumed { // saves the others a second look-up
-			c.b.noteConsumer(s.Topic)
+		if t.FanoutOnly {
+			s.Err = errFanoutOnly(state, s.Topic)
+			continue
 		}
+		c.receive.granted = append(c.receive.granted, s.Topic)
 		r.Settings[i] = t
 		// The response states each topic's lease length, which must hold even if the topic is
 		// altered.

@@ -24,7 +24,8 @@ type NewTopic struct {
 	// Spec holds the settings. The broker sets its Owner, and validates its Schema.
 	Spec engine.TopicSpec
 	// Parent, if not empty, makes the topic a child with a fan-out delay of DelayMs. With
-	// InheritPartitions it has as many partitions as the parent, unless it has a limit.
+	// InheritPartitions it has as many partitions as the parent, unless it has a limit. It has as
+	// many copies, unless Spec.Replicas is set.
 	Parent            string
 	DelayMs           int64
 	InheritPartitions bool
@@ -68,9 +69,11 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 		}
 	}
 	spec.Owner = cmp.Or(n.Owner, c.User())
+	if c.b.state().Knows(metastore.LevelBackup) == nil {
+		spec.BackupMs = n.BackupMs
+	}
 
 	if n.Parent == "" {
-		spec.Marks = c.b.marksFor(n, nil)
 		t, err = c.createStandalone(*spec)
 	} else {
 		t, err = c.createChild(n)
@@ -104,6 +107,7 @@ func (c *Call) createChild(n NewTopic) (t metastore.Topic, err error) {
 	if n.InheritPartitions && !spec.HasLimits() {
 		spec.Partitions = int(parent.Partitions)
 	}
+	spec.Replicas = cmp.Or(spec.Replicas, int(parent.Replicas))
 
 	c.requireSchemaQuota(func(s *metastore.State) int64 {
 		return max(s.SchemaBytes(parent.Name), int64(len(spec.Schema)))
@@ -111,7 +115,6 @@ func (c *Call) createChild(n NewTopic) (t metastore.Topic, err error) {
 	if err := c.requireQuotaForTopic(spec, parent.Partitions); err != nil {
 		return t, err
 	}
-	spec.Marks = c.b.marksFor(n, &parent)
 	return c.b.children.Create(parent, spec, n.DelayMs, c.Guard)
 }
 
@@ -125,9 +128,20 @@ func (c *Call) requireQuotaForTopic(spec engine.TopicSpec, cursors int32) error 
 	})
 }
 
-// AttachChild links two existing topics, and returns the parent.
-func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metastore.Topic, error) {
-	parent, err := c.Managed(parentName)
+// NewLink describes the link to a parent.
+type NewLink struct {
+	Parent  string
+	DelayMs int64
+	// FewerCopies accepts a child that has fewer copies than the parent.
+	FewerCopies bool
+}
+
+// ErrFewerCopies is the cause of an error that refuses a link without [NewLink.FewerCopies].
+var ErrFewerCopies = errors.New("the child has fewer copies than its parent")
+
+// AttachChild makes an existing topic a child, and returns the parent.
+func (c *Call) AttachChild(childName string, link NewLink) (metastore.Topic, error) {
+	parent, err := c.Managed(link.Parent)
 	if err != nil {
 		return parent, err
 	}
@@ -140,6 +154,11 @@ func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metasto
 	}
 	if c.b.children == nil {
 		return parent, errNoFanout
+	}
+	// A child that is attached already gets the error which says so.
+	if child.HasFewerCopies(&parent) && !link.FewerCopies && c.b.state().Parent(child.Name) == "" {
+		return parent, Phrasef(CodeConflict, "nothing was attached: %w, so one lost disk would lose "+
+			"its messages; create it as a child instead, or use {force} to accept that", ErrFewerCopies)
 	}
 
 	c.requireSchemaQuota(func(s *metastore.State) int64 { // the child adopts the parent's versions
@@ -154,17 +173,17 @@ func (c *Call) AttachChild(parentName, childName string, delayMs int64) (metasto
 	if err != nil {
 		return parent, err
 	}
-	return parent, c.b.children.Attach(parent, child, delayMs, c.Guard)
+	return parent, c.b.children.Attach(parent, child, link.DelayMs, c.Guard)
 }
 
 // AlterAndAttach is [Call.AlterTopic] followed by [Call.AttachChild], which are two changes. A link
 // needs an answer from the parent's nodes, so it asks them before it changes anything.
-func (c *Call) AlterAndAttach(name string, change TopicChange, parent string, delayMs int64) error {
+func (c *Call) AlterAndAttach(name string, change TopicChange, link NewLink) error {
 	// A guard runs only once the nodes have answered. This one then stops the attach.
 	errAnswered := errors.New("answered")
 	err := c.Step(func() error {
 		c.change.guards = append(c.change.guards, func(*metastore.State) error { return errAnswered })
-		_, err := c.AttachChild(parent, name, delayMs)
+		_, err := c.AttachChild(name, link)
 		return err
 	})
 	// The change may be what makes the link valid.
@@ -176,7 +195,7 @@ func (c *Call) AlterAndAttach(name string, change TopicChange, parent string, de
 		return err
 	})
 	if err == nil {
-		_, err = c.AttachChild(parent, name, delayMs)
+		_, err = c.AttachChild(name, link)
 	}
 	return err
 }

@@ -25,7 +25,7 @@ func TestFailedAttachLeavesTheSettings(t *testing.T) {
 	n.children = silentParent{}
 	err := n.RunAs("", "test", func(c *Call) error {
 		change := TopicChange{Patch: engine.TopicPatch{Retention: new(time.Hour)}}
-		return c.AlterAndAttach("child", change, "parent", 0)
+		return c.AlterAndAttach("child", change, NewLink{Parent: "parent"})
 	})
 	require.ErrorIs(t, err, fanout.ErrNoAttachPoint)
 	after, _ := n.state().Topic("child")

@@ -150,6 +150,9 @@ func (d *declaration) reconcile(c *broker.Call) (Result, error) {
 			const why = "1, because this development server keeps one copy"
 			result.Settings = append(result.Settings, Difference{Name: keyReplicas, To: why})
 		}
+		if d.inheritsReplicas(c) {
+			result.Settings = append(result.Settings, Difference{Name: keyReplicas, To: "3"})
+		}
 		if !d.createsTracked(c) && !d.asksForPlain() {
 			result.Settings = append(result.Settings, Difference{Name: keyTracked, To: "false"})
 		}
@@ -215,6 +218,9 @@ func lookUp(c *broker.Call, name string) (*existing, bool) {
 func (d *declaration) create(c *broker.Call) error {
 	r := requestFor(d.settings)
 	r.Tracked = new(d.createsTracked(c))
+	if d.inheritsReplicas(c) {
+		r.replicas = metastore.ReplicationFactor
+	}
 	_, err := c.CreateTopic(broker.NewTopic{
 		Spec:              d.spec(r),
 		Parent:            r.parent,
@@ -238,7 +244,8 @@ func (d *declaration) change(c *broker.Call, t *existing, differing []setting) e
 	// Plan has counted the losses.
 	change := broker.TopicChange{Patch: r.TopicPatch, Schema: r.schema, Force: true}
 	if r.parent != "" {
-		return c.AlterAndAttach(d.name, change, r.parent, r.delayMs)
+		link := broker.NewLink{Parent: r.parent, DelayMs: r.delayMs, FewerCopies: d.namesReplicas()}
+		return c.AlterAndAttach(d.name, change, link)
 	}
 	_, err := c.AlterTopic(d.name, change)
 	return err
@@ -265,6 +272,9 @@ func (d *declaration) explain(c *broker.Call, err error) error {
 		cause.Code = broker.CodeConflict
 	case !cause.Code.IsClientFault():
 		return fmt.Errorf("%s %s: %w", d.kind, d.name, err)
+	case errors.Is(err, broker.ErrFewerCopies):
+		e = d.errorAt(d.find(keyParent).line, "it has fewer copies than its parent, so one lost disk "+
+			`would lose its messages; declare a new child instead, or add "replicas: 1" to accept that`)
 	case cause.Code == broker.CodeTargetNotFound:
 		e = d.missingLink(keyDeadLetter)
 	case cause.Code == broker.CodeTopicNotFound && d.find(keyParent).line > 0:

@@ -18,7 +18,10 @@
 //	    Only a fault or a concurrent change can interrupt it. Applying it again does the rest.
 //	A3  A file that the server already matches changes nothing, and needs only the right to read.
 //	A4  Callers that apply the same file at once all succeed.
-//	A5  Unless it is forced, a file sets no retention or expire that would delete an open message.
+//	A5  Unless it is forced, a file sets no retention, expire or fanout-only that would delete an
+//	    open message.
 //	A6  A plain topic becomes tracked only if the file says so, or gives it a setting or a link that
 //	    needs it.
+//	A7  A child has fewer copies than its parent only if the file gives its replicas, or the link
+//	    exists already.
 package declare

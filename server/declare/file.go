@@ -55,6 +55,8 @@ type declaration struct {
 	base     engine.TopicSpec // what a new topic has without any settings
 	settings []setting        // in the file's order
 	children []*declaration   // those of the file that name it as their parent
+	sources  []*declaration   // likewise, as their dead-letter topic
+	parent   *declaration     // nil unless the file declares it
 	reduced  bool             // it has one copy because of [Defaults.OneCopy]
 }
 
@@ -194,7 +196,7 @@ func (d *declaration) validate(maxPartitions int) error {
 			"partitions must be 1 to %d, and at least %d in a plain topic", maxPartitions, broker.MinPlainPartitions)
 	case d.asksForPlain() && d.needsTracking():
 		return d.errorAt(d.find(keyTracked).line,
-			"a plain topic cannot be ordered, or have expire, retry settings, limits or a schedule")
+			"a plain topic cannot be ordered, or have expire, fanout-only, retry settings, limits or a schedule")
 	case r.delayMs > metastore.MaxDelayMs:
 		return d.errorAt(d.find(keyDelay).line, "delay must be at most %s", terms.Millis(metastore.MaxDelayMs))
 	case r.delayMs > 0 && r.parent == "":
@@ -274,7 +276,7 @@ func (d *declaration) blame(text string, err error) *broker.Error {
 }
 
 // sortByLinks puts each declaration after its parent and its dead-letter topic, which must exist
-// first. Otherwise it keeps their order. It also tells each parent of its children.
+// first. Otherwise it keeps their order. It also tells each of those linked to it.
 func sortByLinks(all []*declaration) (sorted []*declaration, err error) {
 	byName := map[string]*declaration{}
 	for _, d := range all {
@@ -284,8 +286,11 @@ func sortByLinks(all []*declaration) (sorted []*declaration, err error) {
 		byName[d.name] = d
 	}
 	for _, d := range all {
-		if parent := d.find(keyParent).target(byName); parent != nil {
-			parent.children = append(parent.children, d)
+		if d.parent = d.find(keyParent).target(byName); d.parent != nil {
+			d.parent.children = append(d.parent.children, d)
+		}
+		if target := d.find(keyDeadLetter).target(byName); target != nil {
+			target.sources = append(target.sources, d)
 		}
 	}
 

@@ -19,7 +19,8 @@ func (d *declaration) expiryChanges(c *broker.Call) []setting {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(d.settings), func(s setting) bool {
-		return s.key != keyRetention && s.key != keyExpire || s.in(t) == s.value
+		decides := s.key == keyRetention || s.key == keyExpire || s.key == keyFanoutOnly
+		return !decides || s.in(t) == s.value
 	})
 }
 
@@ -72,9 +73,10 @@ func (f *File) requireNoLoss(c *broker.Call) error {
 	return all
 }
 
-// WithoutLosses returns f without the changes of retention and expire that could delete open
-// messages, and the reason for each. It is for a file that nobody watches being applied. Young
-// messages count too, because an operator may have raised the retention for their sake.
+// WithoutLosses returns f without the changes of retention, expire and fanout-only that could
+// delete open messages, and the reason for each. It is for a file that nobody watches being
+// applied. Young messages count too, because an operator may have raised the retention for their
+// sake.
 func (f *File) WithoutLosses(c *broker.Call) (rest *File, reasons []error, _ error) {
 	rest = &File{forced: true} // a second count could only fail for a node that has just stopped
 	for _, d := range f.topics {

@@ -36,6 +36,7 @@ const (
 	keyDelay          = "delay"
 	keyRetention      = "retention"
 	keyExpire         = "expire"
+	keyFanoutOnly     = "fanout-only"
 	keySchema         = "schema"
 )
 

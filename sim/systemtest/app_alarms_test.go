@@ -88,7 +88,7 @@ func (w *alarmWatch) drawTopics() {
 		{TopicSpec: spec("mixed", retry), retrying: rng.IntN(3), delayed: rng.IntN(3), flows: true},
 		{TopicSpec: spec("plain", client.Retry{}), flows: true},
 		{TopicSpec: spec("failing", retry), retrying: 10 + rng.IntN(10), delayed: rng.IntN(3)},
-		{TopicSpec: spec("parent", client.Retry{Tracked: rng.IntN(2) == 0}), feeds: true},
+		{TopicSpec: spec("parent", client.Retry{FanoutOnly: true}), feeds: true},
 		{TopicSpec: spec("abandoned", client.Retry{Tracked: rng.IntN(2) == 0}), feeds: true, abandoned: true},
 	}
 }
@@ -100,9 +100,6 @@ func (w *alarmWatch) prepare(t alarmTopic) {
 		check(c.Produce(ctx, client.Outgoing{Topic: t.Name, Payload: []byte("job"), Delay: delay}))
 	}
 	w.create(t.TopicSpec)
-	if t.feeds {
-		w.create(client.TopicSpec{Name: t.Name + "-child", Parent: t.Name, Replicas: t.Replicas})
-	}
 	w.awaitThreeCopies()
 
 	send(0)
@@ -115,6 +112,9 @@ func (w *alarmWatch) prepare(t alarmTopic) {
 		}
 		return fmt.Errorf("%s is empty", t.Name)
 	})
+	if t.feeds {
+		w.create(client.TopicSpec{Name: t.Name + "-child", Parent: t.Name})
+	}
 	for range t.retrying {
 		send(0)
 		m := must(c.Consume(ctx, t.Name, client.ConsumeOptions{Wait: 10 * time.Second}))
@@ -246,12 +246,18 @@ func (w *alarmWatch) checkTopics() {
 		if marked := len(shown.Notes) > 0; marked != t.fails() && !t.abandoned {
 			w.report(t.Name, "the console's notes are %v", shown.Notes)
 		}
-		described := must(w.producer.client.Topic(context.Background(), t.Name)).Problems
+		topic := must(w.producer.client.Topic(context.Background(), t.Name))
+		described := topic.Problems
 		// Each node exports the whole verdict.
 		exported := gauge("narad_topic_problem")
 		if len(described) != len(shown.Notes) || (exported > 0) != (len(shown.Notes) > 0) {
 			w.report(t.Name, "the console has %v, the API %v, and the nodes export %d problems",
 				shown.Notes, described, exported)
+		}
+		for _, p := range topic.PartitionStats {
+			if t.FanoutOnly && p.Backlog != nil && p.Waiting > 0 { // FAN-17
+				w.report(t.Name, "%d messages are open, although the child has them", p.Waiting)
+			}
 		}
 		want := [2]int{t.retrying, t.delayed}
 		inConsole := [2]int{shown.Retrying, shown.Delayed}

@@ -133,9 +133,6 @@ func (c *conn) send(ctx context.Context, q remote.Request) (r remote.Response, e
 		request.Method = http.MethodPost
 		request.Header.Set("Content-Type", "application/json")
 	}
-	if q.Spare {
-		request.Header.Set(remote.SpareHeader, "true")
-	}
 	if q.Zstd {
 		request.Header.Set("Content-Encoding", "zstd")
 	}

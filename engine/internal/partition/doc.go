@@ -76,7 +76,7 @@
 //	compact*     shrinking the segments that cannot be removed yet
 //	replica*     a partition with three copies
 //	scrub*       the search for damage
-//	fanout       what child topics need from their parent
+//	fanout*      what child topics need from their parent; settling what they have copied
 //	move         handing a partition to another node
 //	idle         closing a partition that is not in use
 //	refused      skipping a partition whose files cannot be used
@@ -112,6 +112,7 @@
 //   - to read: [Shared.WatchLogs], [Partition.OpenLog], [Partition.Replay], [OriginalOf]
 //   - to keep their place: [Partition.InDirectory], [Partition.SaveCursors], [AppendFeeds],
 //     [Shared.WatchHandovers]
+//   - to finish the messages of a fanout-only topic: [Partition.SettleCopied]
 //
 // The catalog of topics:
 //   - as topics change: [Shared.NewPartition], [Partition.ApplySettings], [BeginRetirement]

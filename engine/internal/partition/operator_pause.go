@@ -6,14 +6,17 @@ import (
 	"narad/internal/metastore"
 )
 
-// deliveryPaused reports whether an operator has paused the topic, so that no lease may be granted.
-// It requires q.mu and an open table.
+// deliveryStopped reports whether the topic is paused or fanout-only, so that no lease may be
+// granted. It requires q.mu and an open table.
 //
 // A pause first stores the new settings, and then takes every partition's q.mu in ApplySettings. So
 // once it returns, no reservation that saw the old settings is still running. The settings are
 // those of the table's holder and not of the caller's partition, because a consume that began
 // before a purge can reach the next incarnation's table (LOG-19).
-func (q *queueState) deliveryPaused() bool { return q.holder.topic.Settings().DeliveryPaused }
+func (q *queueState) deliveryStopped() bool {
+	t := q.holder.topic.Settings()
+	return t.DeliveryPaused || t.FanoutOnly
+}
 
 // withholds reports whether an operator has chosen to keep messages waiting that can expire, by
 // pausing their topic or by limiting its concurrency or rate.

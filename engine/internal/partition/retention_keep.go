@@ -55,25 +55,12 @@ func (p *Partition) neededFrom() int64 {
 	if v := p.View(); !p.hasAnyTable() && v.ConsumerKnown {
 		settled = v.Committed + 1 // as in the files
 	}
-	state := p.shared.meta.State()
-	if p.holdsOnlyCopies(state, settled) {
-		settled = math.MaxInt64
-	}
-	return min(settled, p.durablyCopied(state))
+	return min(settled, p.durablyCopied(p.shared.meta.State()))
 }
 
 func (p *Partition) hasAnyTable() bool {
 	_, table, _ := p.opened()
 	return table != nil
-}
-
-// holdsOnlyCopies reports whether the messages from an offset on are jobs only in other topics. The
-// metastore learns of a topic's first consumer in the background, so this node may know better.
-func (p *Partition) holdsOnlyCopies(s *metastore.State, from int64) bool {
-	if p.topic.HasHadConsumer() {
-		return false
-	}
-	return s.IsSpare(p.key.Topic) || s.HandedOnFrom(p.key.Topic, p.index) <= from
 }
 
 // noteKept publishes how far an open log has expired.
@@ -92,8 +79,7 @@ func (p *Partition) noteKept(log *segment.Log, h horizon) error {
 
 // dependsOnlyOnAcks reports whether nothing but an ack can release a kept segment.
 func (p *Partition) dependsOnlyOnAcks() bool {
-	s := p.shared.meta.State()
-	return p.keepsJobs() && len(s.Children(p.key.Topic)) == 0 && !s.Marks(p.key.Topic).Spare
+	return p.keepsJobs() && len(p.shared.meta.State().Children(p.key.Topic)) == 0
 }
 
 // staysKept reports whether opening a closed log would only find the same segments kept again. A

@@ -74,12 +74,6 @@ type Topic interface {
 	Throttle() *Throttle
 	// SetLog publishes a partition's open log for scans, or nil once it is closed.
 	SetLog(index int32, log *segment.Log)
-	// FanoutOnly reports whether the topic has children, and no sign of consumers.
-	FanoutOnly() bool
-	// HasHadConsumer reports whether this process has seen a consume of the topic.
-	HasHadConsumer() bool
-	// NoteProgress records that a message is leased or settled.
-	NoteProgress()
 
 	// ProduceDeadLetters durably stores in target the letters for the messages at offsets. It
 	// returns the offsets whose letters are known to be stored, even with an error.

@@ -31,6 +31,9 @@ type cachedState struct {
 	open      ledger.Stats
 	openAt    env.Instant // when open was counted
 
+	// In a fanout-only topic, the open messages below passed are stranded; see fanout_settle.go.
+	passed, stranded int64
+
 	head   int64 // the lowest unsettled offset when LoadStats or loadHead ran
 	headMs int64 // its commit time, 0 if not known
 }
@@ -55,6 +58,9 @@ func (s *cachedState) noteTable(q *queueState) {
 		s.openAt = q.holder.shared.env.Now()
 		q.tracker.ledger.CatchUp(s.openAt) // it may be resting
 		s.open = q.tracker.ledger.Stats(s.hw)
+	}
+	if s.tracked && q.holder.topic.Settings().FanoutOnly {
+		s.stranded = q.tracker.ledger.CountBelow(s.passed)
 	}
 }
 
@@ -133,9 +139,7 @@ func (p *Partition) View() private.PartitionView {
 	}
 	p.fillPin(&v)
 	p.fillExempt(&v)
-	if p.showsProgress(&v) {
-		p.topic.NoteProgress()
-	}
+	p.fillStranded(&v, s.stranded)
 	if v.Waiting > 0 { // messages keep waiting while the partition is closed
 		v.OverdueMs = s.open.OverdueMs + p.shared.env.Now().Sub(s.openAt).Milliseconds()
 	}
@@ -320,18 +324,6 @@ func (p *Partition) CommittedAt(offset int64) (ms int64, ok bool) {
 	}
 	rec, err := log.View(offset)
 	return rec.CommittedMs, err == nil
-}
-
-// showsProgress reports whether a message is leased or settled, possibly since an earlier run.
-func (p *Partition) showsProgress(v *private.PartitionView) bool {
-	if !v.LogKnown || !v.ConsumerKnown {
-		return false
-	}
-	var first int64
-	if v.Tracked && !p.topic.Settings().DeleteAcked {
-		first = v.Oldest // retention moves a ledger's frontier too
-	}
-	return v.Committed >= first || v.AckedAhead > 0 || v.Leases > 0
 }
 
 // Status is like View, but opens the log if its figures are not known.

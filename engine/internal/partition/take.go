@@ -194,7 +194,7 @@ func (p *Partition) reserve(
 			return 0 // MOV-02
 		}
 		expired := p.sweepLocked(now)
-		if p.queue.deliveryPaused() {
+		if p.queue.deliveryStopped() {
 			return expired // PAU-01
 		}
 		if t := p.queue.tracker; t != nil && mayRefill {
@@ -464,7 +464,7 @@ func (p *Partition) Available() int {
 
 // due returns how many reservations the caps allow now. It requires p.queue.mu.
 func (p *Partition) due() int {
-	if p.log == nil || p.queue.table == nil || p.halted() || p.queue.deliveryPaused() {
+	if p.log == nil || p.queue.table == nil || p.halted() || p.queue.deliveryStopped() {
 		return 0
 	}
 	return int(p.queue.table.Available(p.log.HighWatermark(), p.log.Oldest()))

@@ -61,7 +61,7 @@ func (p *Partition) headInMemory(log *segment.Log) (h Head, found, needsRefill b
 			return 0
 		}
 		expired := p.sweepLocked(now)
-		if t := p.queue.tracker; t != nil && !p.queue.deliveryPaused() {
+		if t := p.queue.tracker; t != nil && !p.queue.deliveryStopped() {
 			_, needsRefill = t.ledger.NextRefill(hw, false)
 			h = Head{Partition: p, Log: log, tracker: t, Since: now.Add(-t.ledger.Overdue())}
 			h.entry, found = t.ledger.Next()

@@ -57,7 +57,7 @@ func (p *Partition) TakeAfter(log *segment.Log, previous inflight.Lease) (_ Mess
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
 		now := sh.env.Now()
 		expired := p.sweepLocked(now)
-		if p.halted() || p.queue.deliveryPaused() || !p.isLeased(previous, now) {
+		if p.halted() || p.queue.deliveryStopped() || !p.isLeased(previous, now) {
 			return expired
 		}
 		l := p.queue.tracker.ledger

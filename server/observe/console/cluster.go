@@ -198,6 +198,7 @@ type clusterView struct {
 
 	takesDeadLetters map[string]bool             // by topic
 	schedules        map[string]*schedule.Status // likewise
+	families         map[string]metastore.Family // likewise
 }
 
 // withView gathers the members' reports for one request, and passes them to use. Requests take
@@ -224,11 +225,16 @@ func (c *Console) withView(r *rounds, topic string, use func(*clusterView)) {
 	view.views = state.Topics
 	view.takesDeadLetters = map[string]bool{}
 	view.schedules = map[string]*schedule.Status{}
+	view.families = map[string]metastore.Family{}
 	for i := range view.views {
-		if v := &view.views[i]; v.Schedule != nil {
+		v := &view.views[i]
+		if v.Schedule != nil {
 			view.schedules[v.Topic.Name] = v.Schedule
 		}
-		view.takesDeadLetters[view.views[i].Topic.DeadLetterTopic] = true
+		if v.Family != (metastore.Family{}) {
+			view.families[v.Topic.Name] = v.Family
+		}
+		view.takesDeadLetters[v.Topic.DeadLetterTopic] = true
 	}
 	view.samples = len(own.Vitals.History.Accepted)
 	use(view)

@@ -109,7 +109,7 @@ func (c *Console) nodeReport(state *metrics.State, brief bool) *nodeReport {
 			if p.Elsewhere {
 				continue
 			}
-			part := describePartition(&v, p, state.AgeSeconds(name, p))
+			part := describePartition(&v, p, state.AgeSeconds(&v.Topic, p))
 			if v.Topic.Ordered && !brief {
 				part.Blockers = c.metrics.Blockers(name, p.Partition)
 			}
@@ -168,6 +168,7 @@ func describePartition(t *private.TopicView, p *private.PartitionView, ageS floa
 		LeaseMs:       p.OldestLeaseMs,
 		PinnedBytes:   p.PinnedBytes,
 		LedgerFailing: p.LedgerFailing,
+		Stranded:      p.Stranded,
 	}
 	if p.PausedExpiring {
 		s.Expiring = 1

@@ -122,6 +122,7 @@ type (
 		AtLimit       string `json:"at_limit,omitempty"`
 		LeaseMs       int64  `json:"oldest_lease_age_ms,omitzero"`
 		PinnedBytes   int64  `json:"pinned_bytes,omitzero"`
+		Stranded      int64  `json:"stranded_messages,omitzero"`
 		LedgerFailing bool   `json:"ledger_failing,omitzero"`
 		// Replication is nil unless the topic is replicated. Owner is then the leader.
 		Replication *cluster.Replication `json:"replication,omitempty"`

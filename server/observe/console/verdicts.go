@@ -29,7 +29,7 @@ func (c *Console) verdicts() map[string]health.Verdict {
 // verdict judges a topic, given the sum of all members' reports on it.
 func (c *clusterView) verdict(info *metastore.Topic, t *topicDetail) health.Verdict {
 	facts := health.Topic{Settings: info, TakesDeadLetters: c.takesDeadLetters[info.Name], Consumers: t.Consumers}
-	facts.Schedule = c.schedules[info.Name]
+	facts.Schedule, facts.Family = c.schedules[info.Name], c.families[info.Name]
 	for i := range c.members {
 		facts.Silent = facts.Silent || !c.members[i].current && c.members[i].Alive()
 		// A member that does not know this incarnation yet has seen nothing of it.
@@ -57,6 +57,7 @@ func (p *partitionStatus) facts() health.Partition {
 		Unavailable:   p.Unavailable > 0,
 		Retrying:      p.Retrying,
 		Dying:         p.Dying,
+		Stranded:      p.Stranded,
 		Age:           time.Duration(p.AgeS * float64(time.Second)),
 		LeaseAge:      time.Duration(p.LeaseMs) * time.Millisecond,
 		Bytes:         p.Bytes,

@@ -62,10 +62,6 @@ func trackedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 			"offset", v.Entry.Offset, "reason", v.Entry.Dying.String(),
 			"failures", v.Entry.Failures, "to", v.Target)
 	case event.OpenExpired:
-		if v.FanoutOnly {
-			return slog.LevelInfo, "retention removed messages of a topic that only holds copies",
-				partitionAttrs(v.Key, "messages", v.Count)
-		}
 		return slog.LevelWarn, "retention removed messages that were not acked",
 			partitionAttrs(v.Key, "messages", v.Count)
 	case event.LedgerFailed:

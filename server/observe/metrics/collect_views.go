@@ -5,6 +5,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/private"
+	"narad/internal/metastore"
 )
 
 // This file exports the gauges of topics and partitions, as last polled. An unknown value has no
@@ -98,7 +99,8 @@ func partitionGauges() []*wideFamily {
 			"Unconsumed messages removed by retention: the gap between the frontier and the start of the log.",
 			func(to *textWriter, p polledPartition) { to.gauge(float64(p.Missed())) }),
 		known.gauge("oldest_unconsumed_message_age_seconds",
-			"Age of the first unsettled message; 0 if there is none, and for a parent with no sign of consumers. "+
+			"Age of the first unsettled message; 0 if there is none, or if a fanout-only topic only "+
+				"waits for its children. "+
 				"If tracked: how long the first waiting message has been due.",
 			writeAge),
 	}
@@ -144,15 +146,15 @@ func writeExpiring(to *textWriter, t *private.TopicView) {
 
 func writeAge(to *textWriter, p polledPartition) {
 	h := p.state.heads[engine.Key{Topic: p.topic.Topic.Name, Partition: p.Partition}]
-	if seconds, ok := ageOf(p.PartitionView, h, p.state.nowMs); ok {
+	if seconds, ok := ageOf(&p.topic.Topic, p.PartitionView, h, p.state.nowMs); ok {
 		to.gauge(seconds)
 	}
 }
 
 // ageOf returns the age of the lowest unsettled message of a partition. In a tracked one that may
 // be a delayed message, so it returns how long the first waiting message has been due.
-func ageOf(p *private.PartitionView, h head, nowMs int64) (seconds float64, ok bool) {
-	if p.FanoutOnly { // nobody is waiting for its messages
+func ageOf(t *metastore.Topic, p *private.PartitionView, h head, nowMs int64) (seconds float64, ok bool) {
+	if p.AwaitsOnlyChildren(t) {
 		return 0, true
 	}
 	if p.Tracked {

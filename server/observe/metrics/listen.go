@@ -135,7 +135,7 @@ func (m *Metrics) countRare(v engine.Event) {
 			p.jumped.Add(uint64(max(v.Oldest-v.From-1, 0)))
 		}
 	case event.OpenExpired:
-		if p := m.topics.part(v.Key); p != nil && !v.FanoutOnly {
+		if p := m.topics.part(v.Key); p != nil {
 			p.jumps.Add(1)
 			p.jumped.Add(uint64(v.Count))
 		}

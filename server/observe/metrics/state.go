@@ -9,6 +9,7 @@ import (
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/private"
+	"narad/internal/metastore"
 )
 
 // State is what the polling loops last read about the node. Its slices must not be modified.
@@ -76,8 +77,8 @@ func (m *Metrics) StateAround(topic string) *State {
 }
 
 // AgeSeconds returns the age of a partition's first unsettled message, or 0 if it is unknown.
-func (s *State) AgeSeconds(topic string, p *private.PartitionView) float64 {
-	seconds, _ := ageOf(p, s.heads[engine.Key{Topic: topic, Partition: p.Partition}], s.nowMs)
+func (s *State) AgeSeconds(t *metastore.Topic, p *private.PartitionView) float64 {
+	seconds, _ := ageOf(t, p, s.heads[engine.Key{Topic: t.Name, Partition: p.Partition}], s.nowMs)
 	return seconds
 }
 

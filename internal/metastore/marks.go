@@ -1,0 +1,22 @@
+package metastore
+
+// Marks say where a topic comes from. They are not settings.
+type Marks struct {
+	// Below [LevelFanoutOnly], a node records in Unconsumed and Spare how a topic has been used,
+	// and takes them as leave to remove open messages. This release never sets them, and no
+	// decision depends on them. It must still change them exactly as those nodes do: they apply the
+	// same log, and reject a purge whose record differs from theirs.
+	Unconsumed bool `json:"unconsumed,omitempty"`
+	Spare      bool `json:"spare,omitempty"`
+
+	// BackupMs is when the backup began from which the topic was restored, or 0.
+	BackupMs int64 `json:"backup_ms,omitempty"`
+}
+
+// unmarkTarget is the effect of a dead-letter link on the marks of its target.
+func (s *State) unmarkTarget(name string) {
+	if e := s.entry(name); e != nil && (e.Unconsumed || e.Spare) && s.Knows(LevelExpire) == nil {
+		e = s.editEntry(name)
+		e.Unconsumed, e.Spare = false, false
+	}
+}
