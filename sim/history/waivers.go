@@ -14,10 +14,10 @@ type Row struct {
 
 // The exceptions to the promise that no message is lost.
 var (
-	rowRetention = Row{"its retention ended", "**Its retention ends** in a topic that expires messages"}
-	rowPurge     = Row{"its topic was purged or deleted", "**You purge or delete its topic.**"}
-	rowLostDisk  = Row{"its only disk was lost", "**Its disk is lost**, or is restored from a backup"}
-	rowCorrupt   = Row{"its only copy was damaged", "**Its only copy is corrupt.**"}
+	rowRetention = Row{"its retention ended", "Its topic [expires messages](#retention), and its retention ends"}
+	rowPurge     = Row{"its topic was purged or deleted", "You purge or delete its topic."}
+	rowLostDisk  = Row{"its only disk was lost", "Its disk is lost, or goes back to an older state"}
+	rowCorrupt   = Row{"its only copy was damaged", "Its only copy is corrupt."}
 	rowOperator  = Row{"an operator acted on it", "changes that message or nothing"}
 	rowDisaster  = Row{
 		"more faults than Narad survives",
