@@ -290,7 +290,7 @@ func TestContexts(t *testing.T) {
 	require.Contains(t, narad("", "ctx", "ls").stderr, "is corrupt")
 	left, err := os.ReadDir(filepath.Dir(path))
 	require.NoError(t, err)
-	require.Len(t, left, 1, "no temporary file is left")
+	require.Len(t, left, 2, "only the file and its lock are left")
 
 	homeless := filepath.Join(dir, "dangling") // even root cannot create it
 	require.NoError(t, os.Symlink("absent", homeless))

@@ -78,31 +78,27 @@ func (a *app) addContext(name string, replace bool) error {
 	if _, err := client.New(l.Server, client.Options{Username: l.User, CAFile: l.CACert}); err != nil {
 		return usageError{err}
 	}
-	c, err := login.LoadContexts(a.terminal())
-	if err != nil {
-		return err
-	}
-	if old, exists := c.Contexts[name]; exists && old != l && !replace {
-		return fmt.Errorf("context %q already exists, for %s; --replace overwrites it", name, old.Server)
-	}
-	c.Contexts[name] = l
-	if c.Selected == "" {
-		c.Selected = name
-	}
-	return c.Save()
+	return login.EditContexts(a.terminal(), func(c *login.Contexts) error {
+		if old, exists := c.Contexts[name]; exists && old != l && !replace {
+			return fmt.Errorf("context %q already exists, for %s; --replace overwrites it", name, old.Server)
+		}
+		c.Contexts[name] = l
+		if c.Selected == "" {
+			c.Selected = name
+		}
+		return nil
+	})
 }
 
 // changeContexts applies a change and saves the file. It fails if the named context does not exist.
 func (a *app) changeContexts(name string, change func(*login.Contexts)) error {
-	c, err := login.LoadContexts(a.terminal())
-	if err != nil {
-		return err
-	}
-	if _, ok := c.Contexts[name]; !ok {
-		return fmt.Errorf("unknown context %q", name)
-	}
-	change(&c)
-	return c.Save()
+	return login.EditContexts(a.terminal(), func(c *login.Contexts) error {
+		if _, ok := c.Contexts[name]; !ok {
+			return fmt.Errorf("unknown context %q", name)
+		}
+		change(c)
+		return nil
+	})
 }
 
 func (a *app) contextListCommand() *cobra.Command {
