@@ -33,6 +33,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -74,6 +75,9 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	defer a.closeLog()
 	root := a.root()
 	root.SetArgs(args)
+	root.PersistentPreRunE = func(cmd *cobra.Command, words []string) error {
+		return cmp.Or(rejectRepeated(cmd, args), rejectEmpty(cmd, words))
+	}
 	ran, err := root.ExecuteC()
 
 	var exit exitError
@@ -139,16 +143,15 @@ const firstSteps = `  narad server start --dev              # in a separate term
 // root returns the tree of all commands.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
-		Use:               "narad",
-		Short:             "A durable, at-least-once work queue",
-		Long:              "Narad is a durable, at-least-once work queue on partitioned logs.",
-		Example:           firstSteps,
-		Version:           version.String(),
-		SilenceUsage:      true,
-		SilenceErrors:     true,
-		Args:              noArgs,
-		PersistentPreRunE: rejectEmpty,
-		RunE:              showHelp,
+		Use:           "narad",
+		Short:         "A durable, at-least-once work queue",
+		Long:          "Narad is a durable, at-least-once work queue on partitioned logs.",
+		Example:       firstSteps,
+		Version:       version.String(),
+		SilenceUsage:  true,
+		SilenceErrors: true,
+		Args:          noArgs,
+		RunE:          showHelp,
 	}
 	root.SetVersionTemplate("narad {{.Version}}\n")
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
