@@ -77,7 +77,8 @@ messages, asks, and then acts on exactly those. It exits with status 1 if any wa
 	}
 	f.add(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "select every open message")
-	cmd.Flags().BoolVar(&o.Force, "force", false, "also act on leased messages, whose workers are not stopped")
+	cmd.Flags().BoolVar(&o.Force, "force", false,
+		"also act on leased messages; \"narad work\" stops such a job when it next renews the lease")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt")
 	if action.name == "redrive" {
 		cmd.Flags().StringVar(&o.To, "to", "",

@@ -79,9 +79,10 @@ No job gets the worker's credentials. A command inherits the environment without
 Narad's passwords and secrets. To give it a login: -- env NARAD_USER=U NARAD_PASS_FILE=F COMMAND
 
 SIGTERM, SIGQUIT and Ctrl-C let running jobs finish for --drain. After that, or after --timeout, a
-command's process group gets SIGTERM, and SIGKILL a second later. It gets SIGKILL at once when the
-lease is lost, when the command exits, and on Linux when the worker dies. Windows ends only the
-command.
+command's process group gets SIGTERM, and SIGKILL a second later. If a renewal finds that the lease
+has ended, as after "narad message rm --force", it has 5 s between the two. If the lease cannot be
+renewed, both come before it can expire. It gets SIGKILL at once when the command exits, and on
+Linux when the worker dies. Windows ends only the command.
 
 Exit status:
   0  stopped by a signal or by --idle-timeout, whatever became of the jobs

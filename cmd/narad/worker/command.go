@@ -22,6 +22,9 @@ const (
 	// killGrace is the time between SIGTERM and SIGKILL. After the drain, Work waits only 1.5 s for
 	// a handler before it releases the job.
 	killGrace = time.Second
+	// lostLeaseGrace takes its place if the server says that the lease has ended. The worker learns
+	// that only at a renewal, so a kill would come too late to keep two runs of a job apart.
+	lostLeaseGrace = 5 * time.Second
 	// flushGrace is how long processes that a command leaves behind may hold its stderr. One may be
 	// a filter that has yet to write the command's last lines.
 	flushGrace = 100 * time.Millisecond
@@ -168,15 +171,25 @@ func (p *process) await(ctx context.Context) (finished bool) {
 		return true
 	case <-ctx.Done():
 	}
-	// After a lost lease there is no time to clean up: another worker is about to get the job.
-	if !errors.Is(context.Cause(ctx), client.ErrLeaseLost) {
+	if grace := graceAfter(context.Cause(ctx)); grace > 0 {
 		signalGroup(p.cmd.Process, syscall.SIGTERM)
 		signalOtherGroups(p.cmd.Process, syscall.SIGTERM)
-		waitAtMost(killGrace, p.exited, p.copied) // a shell exits before its children do
+		waitAtMost(grace, p.exited, p.copied) // a shell exits before its children do
 	}
 	signalGroup(p.cmd.Process, syscall.SIGKILL) // first, so that it starts no more of the others
 	signalOtherGroups(p.cmd.Process, syscall.SIGKILL)
 	return false
+}
+
+// graceAfter returns how long a command that is stopped for cause may take to clean up.
+func graceAfter(cause error) time.Duration {
+	if lease, isRunning := errors.AsType[*client.NotRenewedError](cause); isRunning {
+		return min(killGrace, time.Until(lease.StopBy)/2) // it must be gone before the lease is
+	}
+	if errors.Is(cause, client.ErrLeaseLost) {
+		return lostLeaseGrace
+	}
+	return killGrace
 }
 
 // endGroup kills whatever is left of the process group.

@@ -100,10 +100,12 @@ func TestProcessGroupEndsWithTheJob(t *testing.T) {
 		script string
 		cause  error
 	}{
-		"ignores SIGTERM":       {`trap "" TERM; sleep 600 & echo; wait`, client.ErrTimedOut},
-		"another group":         {`timeout 600 sh -c "echo; exec sleep 600" & wait`, client.ErrTimedOut},
-		"exits with 0 for it":   {`trap "exit 0" TERM; sleep 600 & echo; wait`, context.Canceled},
-		"no time without lease": {`trap "echo still running" TERM; sleep 600 & echo; wait`, client.ErrLeaseLost},
+		"ignores SIGTERM":     {`trap "" TERM; sleep 600 & echo; wait`, client.ErrTimedOut},
+		"another group":       {`timeout 600 sh -c "echo; exec sleep 600" & wait`, client.ErrTimedOut},
+		"exits with 0 for it": {`trap "exit 0" TERM; sleep 600 & echo; wait`, context.Canceled},
+		"the lease can expire": {
+			`trap "echo still running" TERM; sleep 600 & echo; wait`, &client.NotRenewedError{StopBy: time.Now()},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "another group" && runtime.GOOS != "linux" {
@@ -118,6 +120,25 @@ func TestProcessGroupEndsWithTheJob(t *testing.T) {
 			require.Equal(t, interrupted, c.handle(ctx, &client.Message{}).outcome)
 			release()
 			require.Empty(t, rest(t, output))
+		})
+	}
+}
+
+func TestCommandCleansUpAfterLosingItsLease(t *testing.T) {
+	for name, cause := range map[string]error{
+		"taken away":  client.ErrLeaseLost,
+		"not renewed": &client.NotRenewedError{StopBy: time.Now().Add(time.Hour)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, output, release := shell(t, `trap "echo clean; exit" TERM; sleep 600 & echo; wait`)
+			ctx, cancel := context.WithCancelCause(t.Context())
+			go func() {
+				output.ReadByte()
+				cancel(cause)
+			}()
+			require.Equal(t, interrupted, c.handle(ctx, &client.Message{}).outcome)
+			release()
+			require.Equal(t, "clean\n", rest(t, output))
 		})
 	}
 }
