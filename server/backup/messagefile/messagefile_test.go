@@ -3,7 +3,9 @@ package messagefile
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -210,4 +212,29 @@ func TestEditorsMayAddMarksAndSpacesToAnExport(t *testing.T) {
 	lines, err := readAll(file+file, false)
 	require.NoError(t, err)
 	require.Equal(t, []*Line{{Payload: "\ufeffa "}, {Payload: "\ufeffa "}}, lines)
+}
+
+// Decoded, each empty attribute of 3 bytes would take 72.
+func TestLineWithCountlessEntriesIsNotDecoded(t *testing.T) {
+	var names strings.Builder
+	for i := range 500_000 {
+		fmt.Fprintf(&names, `"%d":"",`, i)
+	}
+	for field, line := range map[string]string{
+		"attributes":                 `{"payload":"x","attributes":[` + strings.Repeat("{},", 2_500_000) + `{}]}`,
+		"headers":                    `{"payload":[1,2],"headers":{` + names.String() + `"a":""}}`,
+		"narad_export_end/omissions": `{"narad_export_end":{"omissions":[` + strings.Repeat(`"",`, 2_500_000) + `""]}}`,
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := NewReader(strings.NewReader(line)).Next()
+		runtime.ReadMemStats(&after)
+		require.ErrorContains(t, err, fmt.Sprintf("line 1: its field %q has over 1024 entries", field))
+		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(3*maxLineBytes), field)
+	}
+
+	payload := "[" + strings.Repeat("1,", 100_000) + "1]"
+	line, err := NewReader(strings.NewReader(`{"payload":` + payload + `}`)).Next()
+	require.NoError(t, err)
+	require.EqualValues(t, payload, line.Payload)
 }

@@ -11,11 +11,17 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"narad/engine"
 	"narad/internal/textfile"
 )
 
 // maxLineBytes has room for the largest message, of which escapes can make each byte six.
 const maxLineBytes = 8 << 20
+
+// maxEntries limits the entries of a field other than the payload. Each takes many times its bytes
+// once it is decoded. The limit is above those of a message, so that a line which is only a little
+// beyond them can still be set aside as rejected.
+const maxEntries = 1024
 
 // ErrNotWhole is wrapped by the errors for an export that was cut off or changed, or that says that
 // it may lack messages.
@@ -82,6 +88,9 @@ func (r *Reader) parse(text []byte) (*Line, error) {
 	if len(text) == 0 {
 		return nil, nil
 	}
+	if err := checkEntries(text); err != nil {
+		return nil, err
+	}
 	var fields struct {
 		Line
 		listFields
@@ -118,6 +127,31 @@ func (r *Reader) parse(text []byte) (*Line, error) {
 		r.export.add(text)
 	}
 	return &fields.Line, nil
+}
+
+// checkEntries refuses a line with a field beyond maxEntries, without decoding it. It leaves all
+// other mistakes to the decoder.
+func checkEntries(line []byte) error {
+	if bytes.Count(line, []byte(",")) < maxEntries {
+		return nil
+	}
+	// The search for repeated names would keep them all.
+	d := jsontext.NewDecoder(bytes.NewBuffer(line), jsontext.AllowDuplicateNames(true))
+	for {
+		token, err := d.ReadToken()
+		if err != nil {
+			return nil
+		}
+		kind, tokens := d.StackIndex(d.StackDepth())
+		switch {
+		case d.StackDepth() == 1 && tokens%2 == 1 && token.String() == "payload":
+			_ = d.SkipValue() // the next token has the same error
+		case d.StackDepth() > 1 && (kind == '[' && tokens > maxEntries || tokens > 2*maxEntries):
+			field := strings.TrimPrefix(string(d.StackPointer().Parent()), "/")
+			return fmt.Errorf("its field %.64q has over %d entries; a message has at most %d attributes "+
+				"and %d headers", field, maxEntries, engine.MaxAttributes, engine.MaxHeaders)
+		}
+	}
 }
 
 func (r *Reader) begin(h *header) error {
