@@ -210,8 +210,7 @@ func checkDelivery(a *api, rec *record) {
 		a.do("POST /v1/topics/parent/children/child-paused/resume", nil)
 	}
 	for _, topic := range slices.Sorted(maps.Keys(rec.Open)) {
-		// The retention still takes these two for holding only copies.
-		if slices.Contains(rec.Expiring, topic) || topic == "unworked-parent" || topic == "unworked-child" {
+		if slices.Contains(rec.Expiring, topic) {
 			continue
 		}
 		want := slices.AppendSeq(rec.Owed[topic], maps.Keys(rec.Open[topic]))
