@@ -11,7 +11,6 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"narad/engine"
 	"narad/internal/textfile"
 )
 
@@ -148,8 +147,8 @@ func checkEntries(line []byte) error {
 			_ = d.SkipValue() // the next token has the same error
 		case d.StackDepth() > 1 && (kind == '[' && tokens > maxEntries || tokens > 2*maxEntries):
 			field := strings.TrimPrefix(string(d.StackPointer().Parent()), "/")
-			return fmt.Errorf("its field %.64q has over %d entries; a message has at most %d attributes "+
-				"and %d headers", field, maxEntries, engine.MaxAttributes, engine.MaxHeaders)
+			return fmt.Errorf("its field %.64q has over %d entries, far beyond the limit for a message",
+				field, maxEntries)
 		}
 	}
 }
