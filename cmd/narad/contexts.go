@@ -1,15 +1,18 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"narad/client"
 	"narad/cmd/internal/login"
+	"narad/env/vfs"
 )
 
 func (a *app) contextCommand() *cobra.Command {
@@ -78,7 +81,7 @@ func (a *app) addContext(name string, replace bool) error {
 	if _, err := client.New(l.Server, client.Options{Username: l.User, CAFile: l.CACert}); err != nil {
 		return usageError{err}
 	}
-	return login.EditContexts(a.terminal(), func(c *login.Contexts) error {
+	return a.editContexts(func(c *login.Contexts) error {
 		if old, exists := c.Contexts[name]; exists && old != l && !replace {
 			return fmt.Errorf("context %q already exists, for %s; --replace overwrites it", name, old.Server)
 		}
@@ -92,13 +95,48 @@ func (a *app) addContext(name string, replace bool) error {
 
 // changeContexts applies a change and saves the file. It fails if the named context does not exist.
 func (a *app) changeContexts(name string, change func(*login.Contexts)) error {
-	return login.EditContexts(a.terminal(), func(c *login.Contexts) error {
+	return a.editContexts(func(c *login.Contexts) error {
 		if _, ok := c.Contexts[name]; !ok {
 			return fmt.Errorf("unknown context %q", name)
 		}
 		change(c)
 		return nil
 	})
+}
+
+// lockPoll is the wait between two attempts to lock the contexts file.
+const lockPoll = 10 * time.Millisecond
+
+// editContexts applies a change to the contexts file, unless it returns an error. Commands that do
+// so at the same time take turns, so none undoes another's change.
+func (a *app) editContexts(change func(*login.Contexts) error) error {
+	path, err := login.MakeContextsDir()
+	if err != nil {
+		return err
+	}
+	dir, err := vfs.OS{}.OpenRoot(path, false)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	lock, err := dir.Lock(login.ContextsFile + ".lock")
+	for errors.Is(err, vfs.ErrLocked) {
+		time.Sleep(lockPoll)
+		lock, err = dir.Lock(login.ContextsFile + ".lock")
+	}
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+
+	c, err := login.LoadContexts(a.terminal())
+	if err != nil {
+		return err
+	}
+	if err := change(&c); err != nil {
+		return err
+	}
+	return c.Save(path)
 }
 
 func (a *app) contextListCommand() *cobra.Command {

@@ -7,9 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
-	"narad/env/vfs"
 	"narad/internal/textfile"
 )
 
@@ -70,62 +68,37 @@ func LoadContexts(t Terminal) (Contexts, error) {
 	return c, nil
 }
 
-// lockPoll is the wait between two attempts to lock the contexts file.
-const lockPoll = 10 * time.Millisecond
-
-// EditContexts applies a change to the contexts file, unless it returns an error. Commands that do
-// so at the same time take turns, so none undoes another's change.
-func EditContexts(t Terminal, change func(*Contexts) error) error {
+// MakeContextsDir creates the directory of the contexts file if necessary, and returns it.
+func MakeContextsDir() (string, error) {
 	if isSetButEmpty(EnvConfigDir) {
-		return emptyVariableError(EnvConfigDir)
+		return "", emptyVariableError(EnvConfigDir)
 	}
 	path, err := ContextsPath()
 	if err != nil {
-		return err
+		return "", err
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil { // a container has no home
-		return fmt.Errorf("%w; set NARAD_CONFIG_DIR to a directory that you may write", err)
+	dir := filepath.Dir(path)
+	if err := os.MkdirAll(dir, 0o700); err != nil { // such as in a container, which has no home
+		return "", fmt.Errorf("%w; set NARAD_CONFIG_DIR to a directory that you may write", err)
 	}
-	dir, err := vfs.OS{}.OpenRoot(filepath.Dir(path), false)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	lock, err := dir.Lock(ContextsFile + ".lock")
-	for errors.Is(err, vfs.ErrLocked) {
-		time.Sleep(lockPoll)
-		lock, err = dir.Lock(ContextsFile + ".lock")
-	}
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-
-	c, err := LoadContexts(t)
-	if err != nil {
-		return err
-	}
-	if err := change(&c); err != nil {
-		return err
-	}
-	return c.save(path)
+	return dir, nil
 }
 
-// save replaces the contexts file atomically.
-func (c Contexts) save(path string) error {
+// Save atomically replaces the contexts file in dir.
+func (c Contexts) Save(dir string) error {
 	text, err := json.MarshalIndent(c, "", "  ")
 	if err != nil {
 		return err
 	}
 
-	f, err := os.CreateTemp(filepath.Dir(path), ContextsFile+".*") // mode 0600
+	f, err := os.CreateTemp(dir, ContextsFile+".*") // mode 0600
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(append(text, '\n'))
 	err = errors.Join(err, f.Sync(), f.Close())
 	if err == nil {
-		err = os.Rename(f.Name(), path)
+		err = os.Rename(f.Name(), filepath.Join(dir, ContextsFile))
 	}
 	if err != nil {
 		os.Remove(f.Name())
