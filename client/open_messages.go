@@ -247,7 +247,8 @@ func (p *MessagePage) decode(a response) error {
 }
 
 // ListMessages returns one page of a topic's open messages, without leasing them. It needs the
-// consume grant. Together, the pages have each message that stays open and matches exactly once.
+// read or the consume grant. Together, the pages have each message that stays open and matches
+// exactly once.
 func (c *Client) ListMessages(
 	ctx context.Context, topic string, f MessageFilter, o PageOptions,
 ) (page MessagePage, err error) {
@@ -304,7 +305,7 @@ func (c *Client) OpenMessages(ctx context.Context, topic string, f MessageFilter
 }
 
 // OpenMessage returns the named message with its whole payload, or [ErrMessageGone]. It needs the
-// consume grant.
+// read or the consume grant.
 func (c *Client) OpenMessage(ctx context.Context, topic, name string) (m OpenMessage, err error) {
 	_, err = c.do(ctx, call{
 		method: http.MethodGet, path: topicPath(topic, "/messages/"+url.PathEscape(name)),

@@ -26,8 +26,8 @@ func (s *Selection) Add(page MessagePage) {
 // Incomplete returns an error that wraps s.Unavailable, or nil if that is empty.
 func (s *Selection) Incomplete() error { return joinUnavailable(s.Unavailable) }
 
-// Select returns the open messages that match f. It needs the consume grant. A partition that
-// cannot be asked is no error; see [Selection.Incomplete].
+// Select returns the open messages that match f. It needs the read or the consume grant. A
+// partition that cannot be asked is no error; see [Selection.Incomplete].
 func (c *Client) Select(ctx context.Context, topic string, f MessageFilter) (Selection, error) {
 	s := Selection{Topic: topic}
 	for o := (PageOptions{Limit: MaxPage}); ; {

@@ -287,7 +287,8 @@ type WaitingKey struct {
 
 // BlockingKey is a key of an ordered topic whose first message has others waiting behind it.
 type BlockingKey struct {
-	// Key is the first 128 bytes of the key, as UTF-8. It is empty without the consume grant.
+	// Key is the first 128 bytes of the key, as UTF-8. It is empty unless the user may read
+	// messages.
 	Key      string `json:"key,omitempty"`
 	Offset   int64  `json:"offset"`   // of the first message
 	Failures int    `json:"failures"` // of the first message

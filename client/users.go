@@ -8,7 +8,7 @@ import (
 
 // Grant permits an action on some topics.
 type Grant struct {
-	Action string `json:"action"` // produce, consume, create, purge or admin
+	Action string `json:"action"` // produce, consume, read, create, purge or admin
 	// Patterns are topic names, or prefixes followed by *. An admin grant has none.
 	Patterns []string `json:"patterns,omitempty"`
 }

@@ -39,7 +39,7 @@ func (s *Server) openMessageRoutes() []route {
 
 // listMessages returns a page of a topic's open messages.
 func (s *Server) listMessages(x *exchange) error {
-	if err := x.call.Authorize(auth.Consume, x.topic); err != nil {
+	if err := x.call.Authorize(auth.Browse, x.topic); err != nil {
 		return err
 	}
 	r, err := x.listParams()
@@ -166,7 +166,7 @@ func parseStates(list string) (states []private.MessageState, _ error) {
 
 // showMessage returns one open message with its whole payload.
 func (s *Server) showMessage(x *exchange) error {
-	if err := x.call.Authorize(auth.Consume, x.topic); err != nil {
+	if err := x.call.Authorize(auth.Browse, x.topic); err != nil {
 		return err
 	}
 	name, err := private.ParseMessageName(x.r.PathValue("name"))

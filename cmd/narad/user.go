@@ -20,7 +20,7 @@ func (a *app) userCommand() *cobra.Command {
 }
 
 const grantUsage = "permission as ACTION:TOPIC,TOPIC…, or admin; ACTION is produce, consume, " +
-	"create or purge, and TOPIC may end in *; can be repeated"
+	"read, create or purge, and TOPIC may end in *; can be repeated"
 
 // parseGrants parses grants such as "produce:orders,billing-*" and "admin". One text may have
 // several, separated by spaces.
@@ -33,9 +33,9 @@ func parseGrants(texts []string) ([]client.Grant, error) {
 		case action == "admin" && patterns != "":
 			return nil, usagef("--grant is %q, but admin takes no topics", text)
 		case action == "admin":
-		case !slices.Contains([]string{"produce", "consume", "create", "purge"}, action):
+		case !slices.Contains([]string{"produce", "consume", "read", "create", "purge"}, action):
 			return nil, usagef("--grant is %q, but must be produce:TOPICS, consume:TOPICS, "+
-				"create:TOPICS, purge:TOPICS or admin", text)
+				"read:TOPICS, create:TOPICS, purge:TOPICS or admin", text)
 		case patterns == "":
 			return nil, usagef(
 				"--grant is %q, but %s needs topics, for example %[2]s:orders or %[2]s:*", text, action)

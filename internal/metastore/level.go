@@ -28,6 +28,10 @@ const (
 	// LevelInstants has no changes. Its nodes take holds, report the vacant offsets of a list, and
 	// restore all that a backup has of a topic.
 	LevelInstants = LevelFanoutOnly
+	// LevelEndings has [Topic.RecordsEndings]. Its nodes record how messages have ended.
+	LevelEndings = LevelFanoutOnly
+	// LevelReadGrant has [ActionRead].
+	LevelReadGrant = LevelFanoutOnly
 
 	// Level is this binary's feature level.
 	Level = LevelFanoutOnly

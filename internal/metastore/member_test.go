@@ -118,3 +118,16 @@ func TestChangesWhileARecordIsOutdated(t *testing.T) {
 		require.NoError(t, h.CheckSupported(c))
 	}
 }
+
+func TestReadGrantNeedsItsLevel(t *testing.T) {
+	h := &history{&State{}, t}
+	h.put(Member{ID: "a", Volume: "1", Level: LevelReadGrant - 1})
+	store := Scratch(h.State)
+	read := []Grant{{Action: ActionRead, Patterns: []string{"*"}}}
+	require.NoError(t, store.CreateUser(User{Name: "ann", PasswordHash: []byte("x")}))
+	require.ErrorIs(t, store.SetGrants("ann", read, 1), ErrOlderMember)
+	bob := User{Name: "bob", PasswordHash: []byte("x"), Grants: read}
+	require.ErrorIs(t, store.CreateUser(bob), ErrOlderMember)
+	h.put(Member{ID: "a", Volume: "1", Level: LevelReadGrant})
+	require.NoError(t, Scratch(h.State).CreateUser(bob))
+}

@@ -249,7 +249,7 @@ func (r proposer) AppendSchema(name string, id base.Incarnation, base int, docum
 func (r proposer) CreateUser(u User) error {
 	record := userRecord(u.clone())
 	record.AccessKeys, record.OldPasswordHash = nil, nil
-	c := Change{Op: opCreateUser, User: &record}
+	c := Change{Op: opCreateUser, User: &record, Level: levelOf(u.Grants)}
 	return annotate("create user", u.Name, r.propose(c.always))
 }
 
@@ -263,7 +263,7 @@ func (r proposer) SetPassword(name string, hash []byte, atMs int64) error {
 // SetGrants implements [Store].
 func (r proposer) SetGrants(name string, grants []Grant, atMs int64) error {
 	user := &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}
-	c := Change{Op: opSetGrants, User: user}
+	c := Change{Op: opSetGrants, User: user, Level: levelOf(grants)}
 	return annotate("set grants of user", name, r.propose(c.always))
 }
 

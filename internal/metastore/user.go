@@ -12,6 +12,7 @@ import (
 const (
 	ActionProduce = "produce"
 	ActionConsume = "consume"
+	ActionRead    = "read" // needs LevelReadGrant
 	ActionCreate  = "create"
 	ActionPurge   = "purge"
 	ActionAdmin   = "admin" // allows everything; takes no patterns
@@ -147,13 +148,14 @@ func checkHash(hash []byte) error {
 func ValidateGrants(grants []Grant) error {
 	for _, g := range grants {
 		switch g.Action {
-		case ActionProduce, ActionConsume, ActionCreate, ActionPurge:
+		case ActionProduce, ActionConsume, ActionRead, ActionCreate, ActionPurge:
 		case ActionAdmin:
 			if len(g.Patterns) > 0 {
 				return fmt.Errorf("%w grant: admin takes no patterns", ErrInvalid)
 			}
 		default:
-			return fmt.Errorf("%w grant: action %.300q is not produce, consume, create, purge or admin", ErrInvalid, g.Action)
+			return fmt.Errorf("%w grant: action %.300q is not produce, consume, read, create, purge or admin",
+				ErrInvalid, g.Action)
 		}
 		for _, p := range g.Patterns {
 			if err := checkPattern(p); err != nil {
@@ -162,6 +164,14 @@ func ValidateGrants(grants []Grant) error {
 		}
 	}
 	return nil
+}
+
+// levelOf returns the feature level that a change with some grants needs, or 0.
+func levelOf(grants []Grant) int {
+	if slices.ContainsFunc(grants, func(g Grant) bool { return g.Action == ActionRead }) {
+		return LevelReadGrant
+	}
+	return 0
 }
 
 func checkPattern(p string) error {

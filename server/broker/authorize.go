@@ -11,8 +11,9 @@ import (
 // if the topic does not exist or has no owner.
 type Rights func(action auth.Action, topic, owner string) bool
 
-// Authorize checks that the user may produce to a topic or consume from it, which ownership does
-// not grant. If so, the tenant counts as active, and the call ends if it later loses that right.
+// Authorize checks that the user may produce to a topic, consume from it or browse it, which
+// ownership does not grant. If so, the tenant counts as active, and the call ends if it later loses
+// that right.
 func (c *Call) Authorize(a auth.Action, topic string) error {
 	if c.authorized && c.action == a && c.topic == topic {
 		return nil
@@ -73,7 +74,9 @@ func (c *Call) forbidden(a auth.Action, topic string) error {
 	case auth.Manage: // the topic may be a parent whose name the user is not allowed to see
 		why = "is not the topic's owner and lacks the admin grant"
 	case auth.Read:
-		why = fmt.Sprintf("has no grant on topic %.255q; any grant, such as consume, allows this", topic)
+		why = fmt.Sprintf("has no grant on topic %.255q; any grant, such as read, allows this", topic)
+	case auth.Browse:
+		why = fmt.Sprintf("lacks the read or the consume grant on topic %.255q", topic)
 	default:
 		why = fmt.Sprintf("lacks the %s grant on topic %.255q", grantNames[a], topic)
 	}

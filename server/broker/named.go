@@ -16,7 +16,7 @@ const pageMemory = 4 * private.PageBytes
 // six bytes for one.
 const wholePageMemory = 16 * private.PageBytes
 
-// ListMessages returns a page of a topic's open messages. It needs the consume grant.
+// ListMessages returns a page of a topic's open messages. It needs a grant to browse.
 func (c *Call) ListMessages(r cluster.ListRequest) (cluster.MessagePage, error) {
 	if source := r.Filter.Source; source != "" && !c.MaySee(source) { // a match would confirm a guess
 		return cluster.MessagePage{}, c.forbidden(auth.Read, source)
@@ -31,7 +31,7 @@ func (c *Call) ListMessages(r cluster.ListRequest) (cluster.MessagePage, error) 
 	return c.b.queue.ListMessages(r)
 }
 
-// ShowMessage returns one open message in full. It needs the consume grant.
+// ShowMessage returns one open message in full. It needs a grant to browse.
 func (c *Call) ShowMessage(topic string, name private.MessageName) (*private.OpenMessage, error) {
 	if err := c.admitList(topic, pageMemory); err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func (c *Call) ShowMessage(topic string, name private.MessageName) (*private.Ope
 }
 
 func (c *Call) admitList(topic string, memory int64) error {
-	if err := c.Authorize(auth.Consume, topic); err != nil {
+	if err := c.Authorize(auth.Browse, topic); err != nil {
 		return err
 	}
 	return c.admitNamed(memory)

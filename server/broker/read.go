@@ -85,7 +85,7 @@ func (c *Call) describe(name string, ask func(string) (cluster.TopicStats, error
 		return cluster.TopicStats{}, err
 	}
 	stats, err := ask(name)
-	if !c.mayIn(c.b.state(), auth.Consume, name) { // a key is part of its message
+	if !c.mayIn(c.b.state(), auth.Browse, name) { // a key is part of its message
 		for i := range stats.Partitions {
 			stats.Partitions[i].Blockers = private.WithoutKeys(stats.Partitions[i].Blockers)
 			stats.Partitions[i].WaitingKeys = private.WithoutNames(stats.Partitions[i].WaitingKeys)

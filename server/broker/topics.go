@@ -224,12 +224,16 @@ func (c *Call) DetachChild(parentName, child string, force bool) error {
 	return children.Detach(parent, child, c.Guard)
 }
 
-// requireLinkRights rejects a link that would let the user read the parent without a consume grant
-// on it.
+// requireLinkRights rejects a link that would let the user consume or read the parent's messages
+// without that grant on it.
 func (c *Call) requireLinkRights(parent, child string) error {
 	return c.requireState(func(s *metastore.State) error {
 		if c.mayIn(s, auth.Consume, child) && !c.mayIn(s, auth.Consume, parent) {
 			return Errorf(CodePermissionDenied, "user %q may consume %q but lacks the consume grant on %q",
+				c.User(), child, parent)
+		}
+		if c.mayIn(s, auth.Browse, child) && !c.mayIn(s, auth.Browse, parent) {
+			return Errorf(CodePermissionDenied, "user %q may read %q but lacks the read grant on %q",
 				c.User(), child, parent)
 		}
 		return nil

@@ -12,7 +12,8 @@ type Action uint8
 // The actions. Administrators may do all of them.
 const (
 	Produce Action = iota // store messages
-	Consume               // lease, settle and replay messages
+	Consume               // lease and settle messages
+	Browse                // list, search and replay messages, which changes none
 	Create                // create a topic of this name
 	Read                  // describe a topic
 	Manage                // alter, delete, attach, detach
@@ -34,8 +35,9 @@ var granted = map[Action]string{
 //   - An administrator may do everything.
 //   - Produce, Consume and Create need a grant for that action with a pattern that matches the name
 //     of the topic.
+//   - Browse needs a read or a consume grant.
 //   - Read needs ownership or any grant with a matching pattern.
-//   - Manage needs ownership. Ownership alone permits neither Produce nor Consume.
+//   - Manage needs ownership. Ownership alone permits no Produce, Consume or Browse.
 //   - Purge needs ownership, because an owner could delete the topic, or a grant.
 //
 // May does no I/O.
@@ -59,6 +61,8 @@ func may(u *metastore.User, action Action, topic, owner string) bool {
 	switch action {
 	case Produce, Consume, Create:
 		return matches(u.Grants, granted[action], topic)
+	case Browse:
+		return matches(u.Grants, metastore.ActionRead, topic) || matches(u.Grants, granted[Consume], topic)
 	case Read:
 		return owns || matches(u.Grants, "", topic)
 	case Purge:

@@ -53,7 +53,10 @@ func Run(t *testing.T, newFront NewFront) {
 const StaleHandle = "0:0:1"
 
 func testGrants(r *rig) {
-	users := []string{metastore.ActionProduce, metastore.ActionConsume, metastore.ActionCreate, metastore.ActionPurge}
+	users := []string{
+		metastore.ActionProduce, metastore.ActionConsume, metastore.ActionRead, metastore.ActionCreate,
+		metastore.ActionPurge,
+	}
 	for _, action := range users { // each user is named after its only grant
 		r.addUser(action, grant(action, "orders*"))
 	}

@@ -23,6 +23,8 @@ func (may rights) read(t *metastore.Topic) bool { return may(auth.Read, t.Name, 
 
 func (may rights) consume(t *metastore.Topic) bool { return may(auth.Consume, t.Name, t.Owner) }
 
+func (may rights) browse(t *metastore.Topic) bool { return may(auth.Browse, t.Name, t.Owner) }
+
 func (may rights) produce(t *metastore.Topic) bool { return may(auth.Produce, t.Name, t.Owner) }
 
 func (may rights) purge(t *metastore.Topic) bool { return may(auth.Purge, t.Name, t.Owner) }

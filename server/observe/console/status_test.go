@@ -109,7 +109,7 @@ func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 	require.Equal(t, map[string]bool{"peek": true, "send": true, "redrive": true, "purge": true, "delivery": true}, s.Topic.May)
 
 	mine := func(a auth.Action, topic, _ string) bool {
-		return topic == "mine" && (a == auth.Read || a == auth.Consume)
+		return topic == "mine" && (a == auth.Read || a == auth.Browse)
 	}
 	for _, query := range []string{"", "topic=secret", "topic=mine", "q=secret", "sort=-waiting"} {
 		resp := ask(t, r, "/status/data?"+query, mine)

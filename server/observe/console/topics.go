@@ -248,7 +248,7 @@ func (c *clusterView) readable(may rights) readableTopics {
 // describe adds a topic's settings, and what the user may do with it.
 func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 	t.Settings, t.Expires = info.Public(), info.Expires()
-	if !r.may.consume(info) { // a key is part of its message
+	if !r.may.browse(info) { // a key is part of its message
 		for i := range t.Parts {
 			t.Parts[i].Blockers = private.WithoutKeys(t.Parts[i].Blockers)
 			t.Parts[i].WaitingKeys = private.WithoutNames(t.Parts[i].WaitingKeys)
@@ -261,7 +261,7 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 
 	mayProduceTo := func(source string) bool { return r.may.produce(r.byName[source]) }
 	t.May = map[string]bool{
-		"peek":     r.may.consume(info),
+		"peek":     r.may.browse(info),
 		"send":     r.may.produce(info),
 		"delivery": r.may.manage(info),
 		"purge":    r.may.purge(info),

@@ -293,7 +293,7 @@ function show() {
   at("messages").hidden = !s.topic;
   if (s.topic) {
     at("peek-go").disabled = !s.topic.may.peek;
-    at("peek").querySelector("p").textContent = s.topic.may.peek ? "It also has messages that were acked." : "Peeking needs the consume grant.";
+    at("peek").querySelector("p").textContent = s.topic.may.peek ? "It also has messages that are settled." : "Peeking needs the read or the consume grant.";
     render(at("peek-partition"), partitionOptions(s.topic, "All partitions"));
   }
 }

@@ -175,7 +175,7 @@ export function list(change = {}) {
   filter = { ...filter, ...change };
   at("open-rows").replaceChildren();
   if (!("state" in change)) showFates(topic, filter); // a tab changes only the list
-  if (!topic?.may.peek) return at("open-foot").replaceChildren(note("Listing messages needs the consume grant."));
+  if (!topic?.may.peek) return at("open-foot").replaceChildren(note("Listing messages needs the read or the consume grant."));
   showTabs();
   showMore(new Search(filter));
   if (topic.takes_dead_letters) showGroups();
