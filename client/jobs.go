@@ -19,8 +19,7 @@ const (
 	JobRunning  JobState = "running"
 	JobRetrying JobState = "retrying"
 	JobDead     JobState = "dead"
-	// JobFinished is a job that has left its topic, and has no dead letter. It was acked, unless
-	// [FoundJob.Note] or [Findings.Searched] names another possibility that applies.
+	// JobFinished is a job that a worker has acked, or that a fanout-only topic has handed on.
 	JobFinished JobState = "finished"
 	JobDeleted  JobState = "deleted" // or cancelled
 	JobUnknown  JobState = "unknown" // [FoundJob.Note] says why
@@ -47,15 +46,29 @@ type Findings struct {
 	// Gaps has a sentence for each part that could not be searched. Unless it is empty, a job that
 	// is missing from Jobs may yet be open.
 	Gaps []string `json:"gaps"`
+	// Next is set if the search has run out of time. Pass it to [Client.FindMoreJobs].
+	Next string `json:"next_page_token,omitempty"`
 }
 
 // FindJobs says what became of the jobs that match f, in a topic and its dead-letter topic. f must
-// have an ID or a key, and no other field. It needs the consume grant on both topics. The server
-// reads their messages, which can take about 20 s if they are large.
-func (c *Client) FindJobs(ctx context.Context, topic string, f MessageFilter) (found Findings, err error) {
+// have an ID or a key, and no other field. It needs the read or the consume grant, and searches the
+// dead-letter topic only with one on that too. The server reads their messages, which can take
+// about 20 s if they are large.
+func (c *Client) FindJobs(ctx context.Context, topic string, f MessageFilter) (Findings, error) {
+	return c.FindMoreJobs(ctx, topic, f, "")
+}
+
+// FindMoreJobs continues a search further back. token is its [Findings.Next], and topic and f are
+// as before. The result may repeat a job.
+func (c *Client) FindMoreJobs(
+	ctx context.Context, topic string, f MessageFilter, token string,
+) (found Findings, err error) {
 	q, err := f.params()
 	if err != nil {
 		return found, err
+	}
+	if token != "" {
+		q.add("page_token", token)
 	}
 	_, err = c.do(ctx, call{
 		method: http.MethodGet, path: topicPath(topic, "/jobs"), query: q.String(),

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"slices"
 
 	"narad/engine"
@@ -29,31 +28,16 @@ func (n *Node) ActOnMessages(topic string, a private.NamedAction) ([]error, erro
 		n.flushEverywhere(flushRequest{topic: topic})
 	}
 	errs := make([]error, len(a.Names))
-	byPartition := map[int32][]int{}
-	for i, name := range a.Names {
-		byPartition[name.Partition] = append(byPartition[name.Partition], i)
-	}
 	calling := n.env.NewGroup()
-	for _, partition := range slices.Sorted(maps.Keys(byPartition)) {
+	for _, indexes := range a.ByPartition() {
 		calling.Go("named action", func() {
-			indexes := byPartition[partition]
-			for k, r := range n.actAt(topic, only(a, indexes)) {
+			for k, r := range n.actAt(topic, a.Only(indexes)) {
 				errs[indexes[k]] = r.Err
 			}
 		})
 	}
 	calling.Wait()
 	return errs, nil
-}
-
-// only returns a with the names at the given indexes.
-func only(a private.NamedAction, indexes []int) private.NamedAction {
-	names := make([]private.MessageName, len(indexes))
-	for k, i := range indexes {
-		names[k] = a.Names[i]
-	}
-	a.Names = names
-	return a
 }
 
 var (
@@ -109,7 +93,7 @@ func (q *namedQueue) ConsumeBatch(
 			indexes = append(indexes, i)
 		}
 	}
-	results := q.actAt(q.topic, only(q.action, indexes))
+	results := q.actAt(q.topic, q.action.Only(indexes))
 	progress := slices.ContainsFunc(results, func(r private.NamedResult) bool { return r.Err == nil })
 	for k, r := range results {
 		// A message may be refused because it must wait for another one, or because the lease table
@@ -155,7 +139,7 @@ func (q *namedQueue) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []er
 	if slices.ContainsFunc(ds, func(d *engine.Delivery) bool { return d.DeadLetter == nil }) {
 		q.AckBatch(q.topic, handles, private.OpAck)
 	}
-	deletion := only(q.action, indexes)
+	deletion := q.action.Only(indexes)
 	deletion.Verb, deletion.Force = private.VerbDelete, true
 	for k, r := range q.actAt(q.topic, deletion) {
 		q.errs[indexes[k]] = nil

@@ -7,13 +7,14 @@ import (
 	"strings"
 	"time"
 
+	"narad/engine/ending"
 	"narad/engine/private"
 	"narad/internal/phrase"
 )
 
 // This file concludes what became of a job from the messages that named_find.go has collected. A
-// partition records that a message is settled, but not how. So a job has finished if its last
-// message is settled and no successor can have been missed, and otherwise its fate is unknown.
+// partition records how each settled message has ended (package ending), so an ack or a deletion
+// speaks for itself. A death is the job's fate only if the job cannot have come back unnoticed.
 
 // Fate is what became of a job. The values are part of the HTTP API.
 type Fate string
@@ -38,6 +39,7 @@ type Job struct {
 	Topic     string
 	Name      private.MessageName
 	ID        string
+	Preview   []byte // the first private.PreviewBytes of its payload
 	Age       time.Duration
 	DueIn     time.Duration // what is left of its delay, backoff or lease
 	Failures  int           // 0 once it has finished
@@ -50,6 +52,9 @@ type Findings struct {
 	// Searched says in sentences what the search has covered, and how far back.
 	Searched phrase.Phrase
 	Gaps     []Gap
+	// Next continues a search that has run out of time, and is otherwise "". The continued search
+	// may list a job again.
+	Next string
 }
 
 // conclude returns the findings. Jobs that are older than cut were left out, unless they are open.
@@ -73,15 +78,22 @@ func (f *finder) conclude(cut time.Duration) Findings {
 			}
 		}
 		if len(jobs) == before {
-			jobs = append(jobs, f.settledJob(chain))
+			jobs = append(jobs, f.settledJobs(chain)...)
 		}
 	}
-	return Findings{Jobs: jobs, Searched: f.describeSearch(cut, jobs), Gaps: f.gaps}
+	if f.lacksLetters && (f.ID == "" || len(jobs) == 0) { // a letter can outlast its source's record
+		f.noteGap("the dead-letter topic was not searched, because you may not read it", nil)
+	}
+	found := Findings{Jobs: jobs, Searched: f.describeSearch(cut), Gaps: f.gaps}
+	if cut == always { // otherwise it has as many jobs as a search lists
+		found.Next = f.next()
+	}
+	return found
 }
 
 func (s *sighting) as(fate Fate, note string) Job {
 	return Job{
-		Fate: fate, Note: note, Topic: s.in.Name, Name: s.name, ID: s.id, Age: max(s.age, 0),
+		Fate: fate, Note: note, Topic: s.in.Name, Name: s.name, ID: s.id, Preview: s.preview, Age: max(s.age, 0),
 		DueIn: s.dueIn, Failures: s.failures, LastError: s.lastError,
 	}
 }
@@ -107,73 +119,93 @@ func (s *sighting) openFate() (_ Fate, note string) {
 	return FateWaiting, note
 }
 
-// settledJob describes a job of which no message was seen open.
-func (f *finder) settledJob(chain []*sighting) Job {
-	source, dead := f.topics[0], f.topics[len(f.topics)-1]
-	last := f.lastOf(chain)
-	switch part := last.in.parts[last.name.Partition]; {
-	case part.failed:
-		return last.as(FateUnknown, "its partition has stopped responding")
-	case slices.ContainsFunc(chain, func(s *sighting) bool { return s.isLate }):
+// settledJobs describes a job of which no message was seen open. It has several fates only if it
+// was stored twice, and its copies have ended differently.
+func (f *finder) settledJobs(chain []*sighting) (jobs []Job) {
+	if f.takenOver {
+		return []Job{chain[0].as(FateUnknown, "a partition was taken over during the search; ask again")}
+	}
+	var rest []*sighting // those that may have a successor
+	unexplained := 0     // deaths, less redrives
+	for _, s := range chain {
+		fate, note := s.finalFate()
+		if fate == "" {
+			rest = append(rest, s)
+		} else if !slices.ContainsFunc(jobs, func(j Job) bool { return j.Fate == fate }) {
+			jobs = append(jobs, s.as(fate, note))
+		}
+		if fate == "" && !s.isLetter {
+			unexplained++
+		}
+		if s.isRedriven {
+			unexplained--
+		}
+	}
+	if len(jobs) == 0 || unexplained > 0 {
+		jobs = append(jobs, f.unfinishedJob(rest))
+	}
+	return jobs
+}
+
+// finalFate returns the fate of a settled message that has no successor, and otherwise "".
+func (s *sighting) finalFate() (_ Fate, note string) {
+	switch {
+	case s.isLetter: // a redrive acks or deletes it too
+	case s.ending == ending.Deleted:
+		return FateDeleted, ""
+	case s.ending == ending.Acked && s.in.FanoutOnly:
+		return FateFinished, "handed to the topic's children, which run their own copies"
+	case s.ending == ending.Acked:
+		return FateFinished, ""
+	}
+	return "", ""
+}
+
+// unfinishedJob describes a job whose settled messages have died, or may have.
+func (f *finder) unfinishedJob(chain []*sighting) Job {
+	has := func(is func(*sighting) bool) bool { return slices.ContainsFunc(chain, is) }
+	source, last := f.topics[0], chain[0]
+	letter := slices.IndexFunc(chain, func(s *sighting) bool { return s.isLetter })
+	untold := slices.IndexFunc(chain, func(s *sighting) bool { return !s.isLetter && s.ending != ending.Dead })
+	// A letter proves that the original has died, but not that a redriven copy has.
+	if untold >= 0 && (letter < 0 || has(func(s *sighting) bool { return s.isRedriven })) {
+		return chain[untold].as(FateUnknown, f.whyUntold(chain[untold]))
+	}
+	if letter >= 0 {
+		last = chain[letter]
+	}
+
+	switch {
+	case has(func(s *sighting) bool { return s.isLate }):
 		return last.as(FateUnknown, "it has moved on during the search; ask again")
-	case part.deleted[last.name.Offset]:
-		return last.as(FateDeleted, "")
-	case f.doubtful:
-		return last.as(FateUnknown, "it has left "+last.in.Name+", but the search is incomplete")
-	case last.isLetter && (last.in == source || last.age > f.reach(source)):
+	case last.isLetter && (last.in == source || last.id == ""):
 		return last.as(FateUnknown, "it was dead, and was then redriven, acked or deleted")
+	case last.id == "":
+		return last.as(FateUnknown, "it has died, and has no ID by which to follow it further")
+	case f.doubtful || f.start != nil || !f.hasEndings || chain[0].age > min(source.readBack(), source.intact()):
+		return last.as(FateUnknown, "it has died, but this search may have missed a redrive")
 	case last.isLetter:
 		return last.as(FateDead, "its dead letter was acked, deleted or redriven to another topic")
-	case dead != source && last.age > f.reach(dead):
-		return last.as(FateUnknown, fmt.Sprintf(
-			"it has left %s, but the search of %s does not reach back so far", source.Name, dead.Name))
-	case last.isIdempotent:
-		return last.as(FateFinished, "")
 	}
-	return last.as(FateFinished, "or deleted, which leaves no record for this message")
+	return last.as(FateDead, "this search has not found its dead letter")
 }
 
-// lastOf returns the last message of a job. A message can die so soon that the ages do not tell its
-// order, so they decide only if the chain may lack its beginning.
-func (f *finder) lastOf(chain []*sighting) *sighting {
-	reach := min(f.reach(f.topics[0]), f.reach(f.topics[len(f.topics)-1]))
-	isWhole, deaths, redrives := false, 0, 0
-	for _, s := range chain {
-		switch {
-		case s.isLetter:
-			deaths++
-		case s.isRedriven:
-			redrives++
-		case s.age <= reach:
-			isWhole = true
-		}
+// whyUntold says why the ending of a settled message is not known.
+func (f *finder) whyUntold(s *sighting) string {
+	switch {
+	case s.in.parts[s.name.Partition].failed:
+		return "its partition has stopped responding"
+	case !f.hasEndings:
+		return "it has left " + s.in.Name + "; how is recorded only once every node is upgraded"
+	case s.ending == ending.Removed:
+		return "it has been removed from " + s.in.Name + ", perhaps unfinished"
 	}
-	isLast := func(s *sighting) bool {
-		if deaths > redrives {
-			return s.isLetter
-		}
-		return !s.isLetter && s.isRedriven == (redrives > 0)
-	}
-	if isWhole || redrives == 0 {
-		return chain[slices.IndexFunc(chain, isLast)]
-	}
-	return chain[0]
+	return "it has left " + s.in.Name + ", which has no record of how"
 }
 
-// reach returns the age up to which the search has seen every message that t ever had.
-func (f *finder) reach(t *searchedTopic) time.Duration {
-	reach := t.readBack()
-	wasUsed := slices.ContainsFunc(t.parts, func(p *searchedPart) bool { return p.mark > 0 })
-	if wasUsed && t.DeleteAcked {
-		return -always
-	}
-	if wasUsed && t.RetentionMs > 0 {
-		reach = min(reach, time.Duration(t.RetentionMs)*time.Millisecond)
-	}
-	if t.CreatedAt > f.topics[0].CreatedAt { // earlier dead letters may have gone elsewhere
-		reach = min(reach, f.wallAtStart().Sub(time.Unix(t.CreatedAt, 0)))
-	}
-	return reach
+// intact returns the age up to which t still stores every message, as far as the search has read.
+func (t *searchedTopic) intact() time.Duration {
+	return slices.MinFunc(t.parts, func(a, b *searchedPart) int { return cmp.Compare(a.intact, b.intact) }).intact
 }
 
 // readBack returns the age up to which the search has read the messages that t still stores.
@@ -186,7 +218,7 @@ func (f *finder) wallAtStart() time.Time {
 }
 
 // describeSearch returns [Findings.Searched].
-func (f *finder) describeSearch(cut time.Duration, jobs []Job) phrase.Phrase {
+func (f *finder) describeSearch(cut time.Duration) phrase.Phrase {
 	source := f.topics[0]
 	var names []string
 	for _, t := range f.topics {
@@ -199,14 +231,19 @@ func (f *finder) describeSearch(cut time.Duration, jobs []Job) phrase.Phrase {
 	if len(f.gaps) > 0 {
 		text += ", with gaps,"
 	}
-	retention := time.Duration(source.RetentionMs) * time.Millisecond
 	created := f.wallAtStart().Sub(time.Unix(source.CreatedAt, 0))
 	switch {
+	case f.start != nil && cut != always:
+		text += fmt.Sprintf(" further, back to %s.", since(cut))
+	case f.start != nil:
+		text += " further, back to the oldest stored message."
 	case cut != always:
 		text += fmt.Sprintf(" for open jobs, and for others back to %s.", since(cut))
-	case retention > 0 && retention < created:
-		text += fmt.Sprintf(" for open jobs, and for others back to %s, as far as the retention keeps them.",
-			since(retention))
+	case !f.hasEndings:
+		text += " back to the oldest stored message."
+	case source.intact() != always:
+		text += " back to the oldest stored message. Some have been removed, by the retention or after " +
+			"their ack."
 	case source.BackupMs != 0:
 		text += fmt.Sprintf(" back to the topic's restore at %s, or its last purge.", since(created))
 	default:
@@ -226,14 +263,11 @@ func (f *finder) describeSearch(cut time.Duration, jobs []Job) phrase.Phrase {
 	if f.morePending {
 		text += " More jobs may wait in its parent."
 	}
-	if source.Tracked && slices.ContainsFunc(jobs, func(j Job) bool { return j.Fate == FateFinished }) {
-		text += " A job also looks finished if its dead letter was purged, or is in a former dead-letter topic."
-	}
 	return phrase.Sprintf("%s%v", text, f.describeChildren())
 }
 
-// describeChildren says where else to look. A parent often has no workers, so that its jobs seem to
-// wait forever while their copies are done.
+// describeChildren says where else to look. What became of a parent's job says nothing of its
+// copies.
 func (f *finder) describeChildren() phrase.Phrase {
 	var children phrase.Phrase
 	for i, link := range f.n.State().Children(f.Topic) {

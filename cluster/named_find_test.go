@@ -121,27 +121,33 @@ func TestFindFollowsAJobThroughAnotherNode(t *testing.T) {
 
 				s.send("c")
 				uninterrupted := func() error { return nil }
-				_, err := s.WaitingJobsOf("bob", "t", "c", uninterrupted)
+				_, err := s.WaitingJobsOf("bob", "t", "c", false, uninterrupted)
 				require.ErrorIs(t, err, private.ErrNotOpen)
-				names, err := s.WaitingJobsOf("ann", "t", "c", uninterrupted)
+				require.NotContains(t, err.Error(), "another user")
+				names, err := s.WaitingJobsOf("ann", "t", "c", false, uninterrupted)
 				require.NoError(t, err)
+				_, err = s.WaitingJobsOf("bob", "t", "c", true, uninterrupted)
+				require.ErrorContains(t, err, "another user has produced it")
+				require.ErrorContains(t, err, "narad message rm t "+names[0].String())
 				errs, err := s.ActOnMessages("t", private.NamedAction{Verb: private.VerbDelete, Names: names})
 				require.NoError(t, err)
 				require.Equal(t, []error{nil}, errs)
 				s.expect("c", cluster.FateDeleted)
 			})
 
-			// The node that is down may have a dead letter, unless that has other copies.
+			// The node that is down may have a redriven job, unless that has other copies.
 			c.Others(front, c.Owner("t", 0))[0].Kill()
 			c.Sleep(time.Minute)
 			inShop(t, front, func(s shop) {
+				s.expect("a", cluster.FateFinished)
+				s.expect("c", cluster.FateDeleted)
 				if copies == 3 {
-					s.expect("a", cluster.FateFinished)
+					s.expect("b", cluster.FateDead)
 					return
 				}
-				s.expect("a", cluster.FateUnknown)
+				s.expect("b", cluster.FateUnknown)
 				require.NotEmpty(t, s.find("a", nil).Gaps)
-				_, err := s.WaitingJobsOf("ann", "t", "z", func() error { return nil })
+				_, err := s.WaitingJobsOf("ann", "t", "z", false, func() error { return nil })
 				require.ErrorIs(t, err, engine.ErrUnavailable)
 			})
 		})
@@ -274,24 +280,4 @@ func TestFindSaysHowFarItLookedBack(t *testing.T) {
 			require.Contains(t, s.find("none", nil).Searched.String(), "back to the topic's creation")
 		})
 	})
-}
-
-func TestFindDoubtsWhatTheDeadLetterTopicMayHaveForgotten(t *testing.T) {
-	for _, dead := range []engine.TopicSpec{{DeleteAcked: true}, {Retention: time.Hour}} {
-		simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
-			front := openShop(c, dead)
-			inShop(t, front, func(s shop) {
-				s.send("a")
-				s.settle("t", private.OpReject)
-				s.settle("dead", private.OpAck)
-				s.send("b")
-				s.settle("t", private.OpAck)
-			})
-			c.Sleep(61 * time.Minute)
-			inShop(t, front, func(s shop) {
-				require.NotContains(t, fatesOf(s.find("a", nil)), cluster.FateFinished)
-				s.expect("b", cluster.FateUnknown)
-			})
-		})
-	}
 }

@@ -25,15 +25,30 @@ var (
 		"would still run their copies", private.ErrWrongState)
 )
 
+// errNotOwn explains why an open message cannot be cancelled, and what removes it.
+func errNotOwn(topic string, m *private.OpenMessage) error {
+	why := "another user has produced it"
+	if _, idempotent := m.Fields.Hash(); !idempotent || m.Fields.IsHashOnly() {
+		why = "it was redriven, imported, or sent without an ID for deduplication, so it has no known producer"
+	}
+	command := fmt.Sprintf("narad message rm %s %v", topic, m.Name)
+	if m.State == private.StateLeased {
+		why, command = why+", and it is running", command+" --force"
+	}
+	return private.WithText(fmt.Sprintf("only its producer can cancel the job, and %s; "+
+		"with the right to purge the topic, delete it with %q", why, command), private.ErrNotOpen)
+}
+
 // WaitingJobsOf returns the open messages that a user has produced idempotently with an ID. There
 // are several if they differ in key or partition, or lie further apart than deduplication reaches.
 //
 // It returns [private.ErrLeased] if one is leased, and [private.ErrWrongState] if the topic has
 // children or too many open messages. If there is none it returns [private.ErrNotOpen], or
 // [engine.ErrUnavailable] if the search was incomplete. No result depends on another user's
-// messages with that ID. interrupted is as in a [FindRequest].
+// messages with that ID, unless mayList says that the user could list those. interrupted is as in a
+// [FindRequest].
 func (n *Node) WaitingJobsOf(
-	user, topic, id string, interrupted func() error,
+	user, topic, id string, mayList bool, interrupted func() error,
 ) (names []private.MessageName, _ error) {
 	if err := n.CatchUp(); err != nil { // the topic may just have got a child
 		return nil, err
@@ -48,10 +63,13 @@ func (n *Node) WaitingJobsOf(
 	}
 
 	own := record.HashID(user, id)
-	var incomplete error
+	var incomplete, foreign error
 	err := n.scanOpen(topic, private.MessageFilter{ID: id}, ownScanTime, func(page MessagePage) (bool, error) {
 		for _, m := range page.Messages {
 			if hash, _ := m.Fields.Hash(); hash != own || m.Fields.IsHashOnly() {
+				if mayList && foreign == nil && m.State != private.StateDying {
+					foreign = errNotOwn(topic, &m)
+				}
 				continue
 			}
 			if m.State == private.StateLeased {
@@ -67,7 +85,7 @@ func (n *Node) WaitingJobsOf(
 	})
 	switch {
 	case len(names) == 0:
-		return nil, cmp.Or(err, incomplete, errNoOwnJob)
+		return nil, cmp.Or(err, incomplete, foreign, errNoOwnJob)
 	case err != nil && err != errTooManyOpen:
 		return nil, err
 	}

@@ -159,20 +159,12 @@ func (m *listCall) Fields(c *wire.Codec) {
 	wire.String(c, &m.Filter.Error)
 	wire.Int(c, &m.Limit)
 	wire.Bool(c, &m.Whole)
-	if c.More(m.Complete || m.Settled || m.Origins) {
-		wire.Bool(c, &m.Complete)
-	}
-	if c.More(m.Settled || m.Origins) {
-		wire.Bool(c, &m.Settled)
-	}
-	if c.More(m.Settled && (m.Deletions || m.Vacancies) || m.Origins) {
-		wire.Bool(c, &m.Deletions)
-	}
-	if c.More(m.Origins || m.Settled && m.Vacancies) {
-		wire.Bool(c, &m.Origins)
-	}
-	if c.More(m.Settled && m.Vacancies) {
-		wire.Bool(c, &m.Vacancies)
+	// A flag is sent only if it or a later one is set, because an older peer may not know it.
+	flags := []*bool{&m.Complete, &m.Settled, &m.Deletions, &m.Origins, &m.Vacancies, &m.Endings}
+	for i, flag := range flags {
+		if c.More(slices.ContainsFunc(flags[i:], func(set *bool) bool { return *set })) {
+			wire.Bool(c, flag)
+		}
 	}
 }
 
@@ -183,7 +175,8 @@ func (m *listReply) Fields(c *wire.Codec) {
 	wire.Int(c, &m.End)
 	wire.Int(c, &m.UnknownErrors)
 	hasOrigin := func(m private.OpenMessage) bool { return !m.Origin.IsZero() }
-	withOrigins := slices.ContainsFunc(m.Messages, hasOrigin) || len(m.Vacant) > 0
+	withEndings := m.Endings != "" || m.Intact != 0
+	withOrigins := slices.ContainsFunc(m.Messages, hasOrigin) || len(m.Vacant) > 0 || withEndings
 	if c.More(m.Corrupt > 0 || len(m.Deleted) > 0 || withOrigins) {
 		wire.Int(c, &m.Corrupt)
 	}
@@ -196,8 +189,12 @@ func (m *listReply) Fields(c *wire.Codec) {
 			wire.Int(c, &m.Messages[i].Origin.Seq)
 		}
 	}
-	if c.More(len(m.Vacant) > 0) {
+	if c.More(len(m.Vacant) > 0 || withEndings) {
 		wire.List(c, &m.Vacant, private.MaxNamed, wire.Int)
+	}
+	if c.More(withEndings) {
+		wire.String(c, &m.Endings)
+		wire.Int(c, &m.Intact)
 	}
 }
 

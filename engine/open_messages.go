@@ -28,7 +28,7 @@ func (e *core) ListOpen(at dispatch.Address, q private.ListQuery) (page private.
 func (e *core) CheckVerb(topic string, v private.Verb) error {
 	t, err := e.topic(topic)
 	switch {
-	case err != nil || v == private.VerbDelete:
+	case err != nil || v == private.VerbDelete || v == private.VerbDoubt:
 		return err
 	case v == private.VerbRun:
 		return t.needsTracked("running a message now")
@@ -56,6 +56,25 @@ func (e *core) ActOnNamed(at dispatch.Address, a private.NamedAction) (results [
 		}
 	}
 	return results, err
+}
+
+// ActOnMessages is like ActOnNamed for messages of any local partitions of a topic.
+func (e *core) ActOnMessages(topic string, a private.NamedAction) ([]error, error) {
+	t, err := e.topic(topic)
+	if err != nil {
+		return nil, err
+	}
+	errs := make([]error, len(a.Names))
+	for _, part := range a.ByPartition() {
+		at := dispatch.Address{Topic: topic, Incarnation: t.info.ID, Partition: a.Names[part[0]].Partition}
+		results, err := e.ActOnNamed(at, a.Only(part))
+		for k, i := range part {
+			if errs[i] = err; err == nil {
+				errs[i] = results[k].Err
+			}
+		}
+	}
+	return errs, nil
 }
 
 // inPartition runs do on a partition, and again if that was closed meanwhile. It returns

@@ -493,7 +493,7 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	after.DeliveryPaused = valueOr(patch.DeliveryPaused, t.DeliveryPaused)
 	after.ModifiedAt = t.ModifiedAt
 	after.RedriveTasks = t.RedriveTasks
-	after.Marks = t.Marks
+	after.Marks, after.RecordsEndings = t.Marks, t.RecordsEndings
 	after.ScheduledAt = t.ScheduledAt
 	if after.Schedule != t.Schedule || after.TimeZone != t.TimeZone {
 		startSchedule(&after, patch.nowSeconds)

@@ -12,6 +12,7 @@ type findings struct {
 	Jobs     []foundJob `json:"jobs"`
 	Searched string     `json:"searched"`
 	Gaps     []string   `json:"gaps"`
+	Next     string     `json:"next_page_token,omitempty"`
 }
 
 type foundJob struct {
@@ -28,12 +29,12 @@ type foundJob struct {
 
 // findJobs says what became of the jobs that have an ID or a key.
 func (s *Server) findJobs(x *exchange) error {
-	if err := x.call.Authorize(auth.Consume, x.topic); err != nil {
+	if err := x.call.Authorize(auth.Browse, x.topic); err != nil {
 		return err
 	}
 	q, err := x.query()
 	if err == nil {
-		err = q.only("id", "key")
+		err = q.only("id", "key", "page_token")
 	}
 	if err != nil {
 		return err
@@ -43,12 +44,13 @@ func (s *Server) findJobs(x *exchange) error {
 	if id == "" && key == "" {
 		return badf("give the id or the key of a job")
 	}
-	found, err := x.call.FindJobs(x.topic, id, []byte(key))
+	token, _ := q.first("page_token")
+	found, err := x.call.FindJobs(x.topic, id, []byte(key), token)
 	if err != nil {
 		return err
 	}
 
-	out := findings{Jobs: []foundJob{}, Searched: x.call.Say(found.Searched), Gaps: []string{}}
+	out := findings{Jobs: []foundJob{}, Searched: x.call.Say(found.Searched), Gaps: []string{}, Next: found.Next}
 	for _, j := range found.Jobs {
 		out.Jobs = append(out.Jobs, foundJob{
 			State: j.Fate, Note: j.Note, Topic: j.Topic, Name: j.Name.String(), ID: j.ID,

@@ -157,7 +157,7 @@ paths:
         - {name: tentative, in: query, schema: {type: boolean, default: false}, description: "If true, the expiry of a last delivery that is or can become isolated is a failure only after an extend with a visibility."}
         - {name: fair, in: query, schema: {type: boolean, default: false}, description: "If true, a consume of a plain topic takes turns with the nodes that have messages but no consumers."}
         - {name: flexible, in: query, schema: {type: boolean, default: false}, description: "If true, a batch counts as one consume towards its user's limit, and may be smaller than max when that user asks for many."}
-        - {name: offset, in: query, schema: {type: integer, format: int64}, description: Reads this message of the partition without a lease.}
+        - {name: offset, in: query, schema: {type: integer, format: int64}, description: "Reads this message of the partition without a lease, for which the read grant suffices."}
         - {$ref: "#/components/parameters/client"}
       responses:
         "200":
@@ -268,7 +268,7 @@ paths:
       operationId: listMessages
       tags: [messages]
       summary: List the open messages without leasing them
-      description: It needs the consume grant. A page ends after about 100 ms of searching, so go on until `next_page_token` is empty, even after an empty page. To act on a filter, send the names that it lists, with a `batch`.
+      description: It needs the read or the consume grant. A page ends after about 100 ms of searching, so go on until `next_page_token` is empty, even after an empty page. To act on a filter, send the names that it lists, with a `batch`.
       parameters:
         - {name: state, in: query, schema: {type: string}, description: "One state, or several with commas."}
         - {name: key, in: query, schema: {type: string}}
@@ -306,10 +306,11 @@ paths:
       operationId: findJobs
       tags: [messages]
       summary: Say what became of a job
-      description: It searches the topic, its dead-letter topic and what a child has yet to copy from its parent, and needs the consume grant on each. Give an `id`, a `key` or both. In large topics it can take about 20 s.
+      description: It searches the topic, its dead-letter topic and what a child has yet to copy from its parent, and needs the read or the consume grant on each. Give an `id`, a `key` or both. In large topics it can take about 20 s.
       parameters:
         - {name: id, in: query, schema: {type: string}}
         - {name: key, in: query, schema: {type: string}}
+        - {name: page_token, in: query, schema: {type: string}, description: "The `next_page_token` of a search with the same `id` and `key`, to continue it."}
       responses:
         "200":
           description: The jobs, which may be none, and what was searched.
@@ -321,7 +322,7 @@ paths:
       operationId: cancelJob
       tags: [messages]
       summary: Cancel a waiting job that you have produced
-      description: It needs only the produce grant. It is 409 if the job is running, or the topic is plain or has children, and 410 if no job that this user has produced with the ID is waiting.
+      description: It needs only the produce grant. It is 409 if the job is running, or the topic is plain or has children, and 410 if no job that this user has produced with the ID is waiting. If another job is, a user who may list it is told so.
       parameters:
         - {name: id, in: query, required: true, schema: {type: string}}
       responses:
@@ -1239,12 +1240,13 @@ components:
         jobs: {type: array, items: {$ref: "#/components/schemas/FoundJob"}, description: The latest first.}
         searched: {type: string, description: "For people: how far back the search went."}
         gaps: {type: array, items: {type: string}, description: "A sentence for each part that could not be searched. Unless it is empty, a job that is missing may yet be open."}
+        next_page_token: {type: string, description: "Present if the search has run out of time. The continued search may list a job again."}
     FoundJob:
       type: object
       description: A job, described by its open message or else by its last one.
       required: [state, topic, name, age_ms, due_in_ms, failures]
       properties:
-        state: {type: string, enum: [waiting, delayed, running, retrying, dead, finished, deleted, unknown]}
+        state: {type: string, enum: [waiting, delayed, running, retrying, dead, finished, deleted, unknown], description: "`finished` means that a worker has acked it, or that a fanout-only topic has handed it on."}
         note: {type: string, description: "For people: what qualifies the state."}
         topic: {type: string, description: "The topic, its dead-letter topic, or its parent."}
         name: {type: string, description: The name of the message in that topic.}
@@ -1668,7 +1670,7 @@ components:
       description: A key of a fair topic that has due messages.
       required: [waiting_messages, leased_messages]
       properties:
-        key: {type: string, description: "Its first 128 bytes, as UTF-8. Absent without the consume grant."}
+        key: {type: string, description: "Its first 128 bytes, as UTF-8. Absent without the read or the consume grant."}
         keyless: {type: boolean, description: It stands for the messages without a key.}
         waiting_messages: {type: integer, format: int64, description: "Its due messages, as far as the partition has looked ahead."}
         leased_messages: {type: integer}
@@ -1678,7 +1680,7 @@ components:
       description: A key of an ordered topic whose first message has others waiting behind it.
       required: [offset, failures, messages_behind]
       properties:
-        key: {type: string, description: "Its first 128 bytes, as UTF-8. Absent without the consume grant."}
+        key: {type: string, description: "Its first 128 bytes, as UTF-8. Absent without the read or the consume grant."}
         offset: {type: integer, format: int64, description: Of its first message.}
         failures: {type: integer, description: Of its first message.}
         messages_behind: {type: integer, description: "Its later messages, as far as the partition has looked ahead."}
@@ -1813,7 +1815,7 @@ components:
       type: object
       required: [action]
       properties:
-        action: {type: string, enum: [produce, consume, create, purge, admin]}
+        action: {type: string, enum: [produce, consume, read, create, purge, admin]}
         patterns: {type: array, items: {type: string}, description: "Topic names, or prefixes followed by `*`. The `admin` grant has none, and every other needs at least one."}
     Grants:
       type: object

@@ -10,6 +10,7 @@ import (
 
 	"narad/cluster/transport/wire"
 	"narad/committer"
+	"narad/engine/ending"
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/env/vfs"
@@ -314,8 +315,8 @@ func (c *incoming) finishForPromotion() error {
 	return c.finish(cutAt(c.Manifest, files, end))
 }
 
-// finish writes the consumer state, the cursors and the ledger, making the directory a complete
-// partition (M5).
+// finish writes the consumer state, the cursors, the endings and the ledger, making the directory a
+// complete partition (M5).
 func (c *incoming) finish(m topicdir.Manifest) error {
 	acks := committer.State{Committed: m.Committed, Ahead: m.Ahead}
 	if err := committer.Seed(c.dir, c.identity, acks); err != nil {
@@ -323,6 +324,11 @@ func (c *incoming) finish(m topicdir.Manifest) error {
 	}
 	if cursors, found := parseCursors(m.Cursors); found {
 		if err := cursors.Write(c.dir); err != nil {
+			return err
+		}
+	}
+	if len(m.Endings) > 0 {
+		if err := vfs.ReplaceFile(c.dir, ending.FileName, m.Endings); err != nil {
 			return err
 		}
 	}

@@ -148,7 +148,7 @@ func (s *source) manifest() (wire.Message, error) {
 	}
 	return &wire.Manifest{
 		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Sealed: m.Sealed,
-		Cursors: cursors, PresentMs: presentMs, Ledger: m.Ledger,
+		Cursors: cursors, PresentMs: presentMs, Ledger: m.Ledger, Endings: m.Endings,
 	}, nil
 }
 

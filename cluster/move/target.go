@@ -245,6 +245,7 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 	goal := topicdir.Manifest{
 		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Cursors: m.Cursors,
 		Shift: age.Shift{AtMs: wallMs, ByMs: wallMs - m.PresentMs}, Whole: true, Sealed: m.Sealed,
+		Endings: m.Endings,
 	}
 	if goal.Ledger, err = c.receiveLedger(m, wallMs); err != nil {
 		return 0, err

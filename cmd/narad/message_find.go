@@ -12,17 +12,19 @@ import (
 )
 
 func (a *app) messageFindCommand() *cobra.Command {
-	var id, key string
+	var id, key, token string
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "find TOPIC",
 		Short: "Say what became of a job",
 		Long: `Say what became of the jobs with an ID or a key, in a topic and its dead-letter topic: waiting,
-delayed, running, retrying, dead, finished or deleted, and unknown if the search cannot tell. The
-latest comes first. You need the consume grant on both topics.
+delayed, running, retrying, dead, finished or deleted, and unknown if the search cannot tell.
+Finished means that a worker has acked the job. The latest comes first. You need the read or the
+consume grant.
 
-Open jobs are found however old they are. For the others it reads back for a few seconds, and says
-how far it got. It exits with status 1 if it finds no job, or could not search a part of a topic.`,
+It lists the open jobs, reads back for a few seconds, and says how far it got. If the time runs out,
+it prints how to continue. It exits with status 1 if it finds no job, or could not search a part of
+a topic.`,
 		Args: topicOfJob,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if id == "" && key == "" {
@@ -32,7 +34,8 @@ how far it got. It exits with status 1 if it finds no job, or could not search a
 			if err != nil {
 				return err
 			}
-			found, err := c.FindJobs(cmd.Context(), names[0], client.MessageFilter{ID: id, Key: []byte(key)})
+			filter := client.MessageFilter{ID: id, Key: []byte(key)}
+			found, err := c.FindMoreJobs(cmd.Context(), names[0], filter, token)
 			if err != nil {
 				return err
 			}
@@ -44,7 +47,13 @@ how far it got. It exits with status 1 if it finds no job, or could not search a
 			for _, gap := range found.Gaps {
 				err = errors.Join(err, errors.New(gap))
 			}
-			if len(found.Jobs) == 0 {
+			if found.Next != "" {
+				a.note("the search has run out of time; to go further back, repeat it with --continue %s",
+					found.Next)
+			}
+			if len(found.Jobs) == 0 && found.Next != "" {
+				err = errors.Join(err, errors.New("no job was found so far"))
+			} else if len(found.Jobs) == 0 {
 				err = errors.Join(err, errors.New("no job was found"))
 			}
 			return err
@@ -52,6 +61,7 @@ how far it got. It exits with status 1 if it finds no job, or could not search a
 	}
 	cmd.Flags().StringVar(&id, "id", "", "the job's ID")
 	cmd.Flags().StringVar(&key, "key", "", "the jobs' key")
+	cmd.Flags().StringVar(&token, "continue", "", "the token of a search that has run out of time")
 	jsonFlag(cmd, &asJSON)
 	return cmd
 }
@@ -88,7 +98,8 @@ func (a *app) messageCancelCommand() *cobra.Command {
 		Use:   "cancel TOPIC",
 		Short: "Cancel a waiting job that you have produced",
 		Long: `Delete the job that your user has produced with an ID, unless it is running. That frees the ID. You
-need only the produce grant. A topic with children refuses, because they would run their copies.`,
+need only the produce grant. A topic with children refuses, because they would run their copies.
+To delete any other job, use "narad message rm".`,
 		Args: topicOfJob,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if id == "" {

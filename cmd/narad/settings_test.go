@@ -69,6 +69,7 @@ var otherFields = map[string]string{
 	"backup_ms":       "is set by a restore",
 	"owner":           "is set by the server",
 	"unconsumed":      "is set by the server",
+	"records_endings": "is set by the server",
 	"spare":           "is set by the server",
 	"redrive_tasks":   "is set by the server",
 	"delivery_paused": "has commands of its own",

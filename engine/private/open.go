@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"narad/engine/ending"
 	"narad/internal/base"
 	"narad/internal/record"
 )
@@ -162,12 +164,16 @@ type ListQuery struct {
 	Complete bool
 	// Settled also lists the settled messages, and shows each as if no consumer had had it.
 	Settled bool
-	// Deletions, together with Settled, asks for [ListResult.Deleted].
+	// Deletions, together with Settled, asks for [ListResult.Deleted]. Only a node below
+	// metastore.LevelEndings sets it.
 	Deletions bool
 	// Origins asks for [OpenMessage.Origin].
 	Origins bool
 	// Vacancies, together with Settled, asks for [ListResult.Vacant].
 	Vacancies bool
+	// Endings asks for [ListResult.Intact] together with Settled, and otherwise for
+	// [ListResult.Endings]. It needs metastore.LevelEndings.
+	Endings bool
 }
 
 // ListResult answers a [ListQuery] for the offsets [From, Next). It may have no message although
@@ -183,6 +189,11 @@ type ListResult struct {
 	// Vacant has the offsets in [From, Next) that never had a message of their own, but a duplicate
 	// or a deletion record. At any other that is not listed, a message has been removed.
 	Vacant []int64
+	// Endings covers the offsets of the query that are no longer open.
+	Endings ending.Set
+	// Intact is an age such that no younger message has been removed from the offsets of the query
+	// below Next. It is math.MaxInt64 if none has.
+	Intact time.Duration
 }
 
 // Verb selects what a [NamedAction] does. The values are part of the HTTP API.
@@ -195,6 +206,9 @@ const (
 	VerbDeadLetter Verb = "dead-letter"
 	// VerbRedrive only leases the message at its partition. The node that was asked does the rest.
 	VerbRedrive Verb = "redrive"
+	// VerbDoubt records that a message may be acked although its job has not run. It needs only the
+	// partition and the offset of a name, and metastore.LevelEndings. It is not part of the API.
+	VerbDoubt Verb = "doubt"
 )
 
 // Removes reports whether v takes a message out of its key's turn, wherever it stands.
@@ -208,6 +222,28 @@ type NamedAction struct {
 	Verb  Verb
 	Names []MessageName
 	Force bool // end a message's lease instead of returning ErrLeased; redrive one that is not due
+}
+
+// ByPartition returns the indexes of the names in each partition that has any.
+func (a NamedAction) ByPartition() (parts [][]int) {
+	indexes := map[int32][]int{}
+	for i, name := range a.Names {
+		indexes[name.Partition] = append(indexes[name.Partition], i)
+	}
+	for _, partition := range slices.Sorted(maps.Keys(indexes)) {
+		parts = append(parts, indexes[partition])
+	}
+	return parts
+}
+
+// Only returns a with the names at the given indexes.
+func (a NamedAction) Only(indexes []int) NamedAction {
+	names := make([]MessageName, len(indexes))
+	for k, i := range indexes {
+		names[k] = a.Names[i]
+	}
+	a.Names = names
+	return a
 }
 
 // NamedResult is the result of a [NamedAction] for one message.

@@ -162,6 +162,7 @@ type Manifest struct {
 	Ahead     []int64        `json:"ahead,omitempty"`
 	Cursors   []byte         `json:"cursors,omitempty"` // fan-out cursors, as JSON
 	Ledger    []byte         `json:"ledger,omitempty"`  // the journal, as one checkpoint
+	Endings   []byte         `json:"endings,omitempty"` // the file of that name, if one is needed
 	Shift     age.Shift      `json:"shift,omitzero"`
 	// Whole is set once the copy has caught up with its source at least once.
 	Whole bool `json:"whole,omitempty"`

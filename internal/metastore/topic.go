@@ -12,7 +12,7 @@ import (
 func (t *Topic) Public() Topic {
 	public := *t
 	public.Expiry, public.Marks, public.Annotations = "", Marks{}, Annotations{}
-	public.ScheduledAt = 0
+	public.ScheduledAt, public.RecordsEndings = 0, false
 	return public
 }
 

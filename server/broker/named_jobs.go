@@ -8,17 +8,19 @@ import (
 	"narad/server/broker/auth"
 )
 
-// FindJobs says what became of the jobs that have an ID, a key, or both. It needs the consume
-// grant, and searches the dead-letter topic and the parent only if the user has it on those too.
-func (c *Call) FindJobs(topic, id string, key []byte) (cluster.Findings, error) {
+// FindJobs says what became of the jobs that have an ID, a key, or both. token may continue an
+// earlier search. It needs the read or the consume grant, and searches the dead-letter topic and
+// the parent only if the user has one on those too.
+func (c *Call) FindJobs(topic, id string, key []byte, token string) (cluster.Findings, error) {
 	if err := c.admitList(topic, pageMemory); err != nil {
 		return cluster.Findings{}, err
 	}
-	mayRead := func(other string) bool { return c.May(auth.Consume, other, "") }
 	return c.b.queue.FindJobs(cluster.FindRequest{
-		Topic: topic, ID: id, Key: key, MayRead: mayRead, Interrupted: c.interrupted,
+		Topic: topic, ID: id, Key: key, Token: token, MayRead: c.mayBrowse, Interrupted: c.interrupted,
 	})
 }
+
+func (c *Call) mayBrowse(topic string) bool { return c.May(auth.Browse, topic, "") }
 
 // interrupted returns the reason, if any, why a long search must end.
 func (c *Call) interrupted() error {
@@ -32,7 +34,8 @@ func (c *Call) interrupted() error {
 }
 
 // CancelJob deletes the messages that [cluster.Node.WaitingJobsOf] finds for the user, and returns
-// nil once that is durable. It needs the produce grant, and reveals nothing of a message.
+// nil once that is durable. It needs the produce grant, and reveals no message that the user could
+// not list.
 func (c *Call) CancelJob(topic, id string) error {
 	if err := c.Authorize(auth.Produce, topic); err != nil {
 		return err
@@ -40,7 +43,7 @@ func (c *Call) CancelJob(topic, id string) error {
 	if err := c.admitNamed(pageMemory); err != nil {
 		return err
 	}
-	names, err := c.b.queue.WaitingJobsOf(c.User(), topic, id, c.interrupted)
+	names, err := c.b.queue.WaitingJobsOf(c.User(), topic, id, c.mayBrowse(topic), c.interrupted)
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,9 @@ type Messages interface {
 	ShowMessage(topic string, name private.MessageName) (*private.OpenMessage, error)
 	ActOnMessages(topic string, a private.NamedAction) ([]error, error)
 	FindJobs(r cluster.FindRequest) (cluster.Findings, error)
-	WaitingJobsOf(user, topic, id string, interrupted func() error) ([]private.MessageName, error)
+	WaitingJobsOf(
+		user, topic, id string, mayList bool, interrupted func() error,
+	) ([]private.MessageName, error)
 	RedriveMessages(r engine.RedriveRequest, a private.NamedAction) ([]error, error)
 	NewMessageID() string
 }

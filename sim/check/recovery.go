@@ -52,7 +52,8 @@ func (d *dice) Choose(n int) int { return int(d.Uint64() % uint64(n)) }
 // otherFiles are how the names of a partition's files begin that hold no plain acks. A segment's
 // and an index's begin with a digit.
 var otherFiles = []string{
-	"active.idx", "bounds", "fanout.", "filling", "leader.", "ledger", "manifest", "reproduced",
+	"active.idx", "bounds", "endings", "fanout.", "filling", "leader.", "ledger", "manifest",
+	"reproduced",
 }
 
 // HoldsAcks reports whether a file in a partition's directory may hold its consumer state. That is

@@ -578,6 +578,10 @@ type redriver struct {
 	eng *engine.Internals
 }
 
+func (d *redriver) ActOnMessages(topic string, a private.NamedAction) ([]error, error) {
+	return d.eng.ActOnMessages(topic, a)
+}
+
 func (d *redriver) ConsumeBatch(
 	request *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool,
 ) ([]*engine.Delivery, error) {

@@ -49,6 +49,7 @@ type Manifest struct {
 	PresentMs int64   // the commit time that corresponds to age 0
 	Sealed    bool    // the partition no longer changes
 	Ledger    []byte  // of a tracked partition: a journal that holds one checkpoint
+	Endings   []byte  // the file of that name, if one is needed; see metastore.LevelEndings
 }
 
 // Fields implements [Message].
@@ -73,8 +74,11 @@ func (m *Manifest) Fields(c *Codec) {
 	Bytes(c, &m.Cursors)
 	Int(c, &m.PresentMs)
 	Bool(c, &m.Sealed)
-	if c.More(len(m.Ledger) > 0) {
+	if c.More(len(m.Ledger)+len(m.Endings) > 0) {
 		Bytes(c, &m.Ledger)
+	}
+	if c.More(len(m.Endings) > 0) {
+		Bytes(c, &m.Endings)
 	}
 }
 

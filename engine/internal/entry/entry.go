@@ -48,7 +48,11 @@ const (
 	ReplyRunSize // the run id has offset bytes
 	AskReadable  // for the first run that the files have, of the id records from offset on
 	ReplyLost    // follows that run if the source cannot read one of those records either
-	LastKind     = ReplyLost
+
+	// Endings changes a partition, like the first kinds. Its body is an ending.Set, and it needs
+	// metastore.LevelEndings.
+	Endings
+	LastKind = Endings
 )
 
 const (

@@ -41,6 +41,7 @@
 //
 // Only this package takes a partition's locks, in this order:
 //
+//	endings.editing     changes to the stored endings
 //	queueState.openMu   opening and closing; several are taken in partition order
 //	a tracker's locks   see tracked.go
 //	queueState.naming   changes to the directory's entries
@@ -71,6 +72,7 @@
 //	dedup*       dropping the repeats of an idempotent message
 //	throttle*    a topic's limits on concurrency and rate
 //	operator*    pausing a topic; listing its open messages, and acting on them
+//	endings*     recording the messages that are settled without an ack
 //	retention_*  keeping unsettled jobs past their retention; counting what would expire
 //	reclaim*     removing the segments of acked messages
 //	compact*     shrinking the segments that cannot be removed yet

@@ -4,8 +4,12 @@ import (
 	"slices"
 	"time"
 
+	"narad/engine/ending"
 	"narad/engine/internal/task"
+	"narad/engine/private"
+	"narad/env/vfs"
 	"narad/inflight"
+	"narad/segment"
 )
 
 // durability is the way in which a partition's consumer state becomes durable. That state changes
@@ -40,6 +44,10 @@ type durability interface {
 	isSaved() bool
 	// readSettled opens the partition, and returns the consumer state that no crash can undo.
 	readSettled() (settledState, error)
+
+	// loadEndings returns the stored endings, and a function that durably replaces them. That fails
+	// if another node may have changed them in between.
+	loadEndings() (_ ending.Set, store func(ending.Set) error, _ error)
 }
 
 // ownFiles is the durability of a partition with one copy.
@@ -121,6 +129,28 @@ func (d ownFiles) readSettled() (s settledState, err error) {
 	return s, nil
 }
 
+func (d ownFiles) loadEndings() (s ending.Set, store func(ending.Set) error, err error) {
+	p := d.p
+	var loaded vfs.ID
+	err = p.InDirectory(func(dir vfs.Dir) (err error) {
+		loaded = dir.ID()
+		s, err = p.readEndingsFile(dir)
+		return err
+	})
+	return s, func(s ending.Set) error {
+		err := p.InDirectory(func(dir vfs.Dir) error {
+			if dir.ID() != loaded {
+				return segment.ErrClosed
+			}
+			return s.Write(dir, p.identity())
+		})
+		if vfs.IsNoSpace(err) {
+			p.shared.space.RequestRoom()
+		}
+		return err
+	}, err
+}
+
 // groupLog is the durability of a replicated partition. It schedules nothing, because each tick of
 // the group proposes whatever has changed.
 type groupLog struct{ r *replica }
@@ -158,4 +188,20 @@ func (d groupLog) readSettled() (s settledState, err error) {
 		return err
 	})
 	return s, err
+}
+
+func (d groupLog) loadEndings() (s ending.Set, store func(ending.Set) error, err error) {
+	r := d.r
+	var t *tenure
+	err = r.locked(func() error {
+		if t = r.tenure.Load(); t == nil {
+			return private.ErrElsewhere
+		}
+		_, applied, err := r.open()
+		if err == nil {
+			s = applied.endings
+		}
+		return err
+	})
+	return s, func(s ending.Set) error { return r.proposeAndApply(t, r.endingsEntry(s).Encode(0)) }, err
 }

@@ -112,5 +112,12 @@ func (p *Partition) Manifest(
 	if open != nil {
 		m.Ledger = ledger.Encode(p.identity(), *open)
 	}
+	if err != nil {
+		return m, 0, err
+	}
+	endings, err := p.endings() // after the consumer state, which they must cover
+	if !p.isAssumed(endings) {
+		m.Endings = endings.Encode(p.identity())
+	}
 	return m, presentMs, err
 }

@@ -20,7 +20,8 @@ import (
 // steps:
 //
 //   - It checks each name against the record at that offset (MSG-02).
-//   - It changes the ledger entries, once tracked_fetch.go has brought them into memory.
+//   - It changes the ledger entries, once tracked_fetch.go has brought them into memory. A deletion
+//     saves a doubt first (endings_deletion.go).
 //   - It saves the consumer state. Unlike an ack, the action fails if the save does (MSG-03).
 //
 // In an ordered topic, a request that removes several messages of one key removes the latest first,
@@ -59,6 +60,7 @@ type namedAction struct {
 
 	results []private.NamedResult
 	pending []int   // the indexes of the names that have no result yet, in the order to act
+	jobs    []int   // the indexes of the names that match a record other than a dead letter
 	wanted  []int64 // the offsets of the pending names whose entries are not in memory
 	acks    []int64 // settled offsets that only the lease table knows of
 
@@ -88,6 +90,13 @@ func (p *Partition) ActOn(request private.NamedAction) ([]private.NamedResult, e
 	if err != nil {
 		return nil, err
 	}
+	if request.Verb == private.VerbDoubt {
+		var offsets []int64
+		for _, name := range request.Names {
+			offsets = append(offsets, name.Offset)
+		}
+		return make([]private.NamedResult, len(offsets)), doubtError(p.doubt(offsets))
+	}
 	a := namedAction{NamedAction: request, p: p, log: log, deadline: p.shared.env.Now().Add(maxActTime)}
 	var first int64
 	err = p.onServed(func(table *inflight.Table, _ env.Instant) inflight.Effect {
@@ -104,6 +113,13 @@ func (p *Partition) ActOn(request private.NamedAction) ([]private.NamedResult, e
 		return nil, err
 	}
 
+	if a.Verb == private.VerbDelete && len(a.jobs) > 0 {
+		offsets := a.offsetsOf(func(error) bool { return true })
+		if err := p.beginDeletion(offsets); err != nil {
+			return nil, doubtError(err)
+		}
+		defer a.endDeletion(offsets)
+	}
 	if a.Verb == private.VerbDelete && a.tracker != nil && slices.Contains(a.hasID, true) {
 		end := log.HighWatermark()
 		a.deleteAndFreeIDs()
@@ -113,6 +129,22 @@ func (p *Partition) ActOn(request private.NamedAction) ([]private.NamedResult, e
 	}
 	a.save()
 	return a.results, nil
+}
+
+// offsetsOf returns the offsets of the jobs whose results match.
+func (a *namedAction) offsetsOf(match func(error) bool) (offsets []int64) {
+	for _, i := range a.jobs {
+		if match(a.results[i].Err) {
+			offsets = append(offsets, a.Names[i].Offset)
+		}
+	}
+	return offsets
+}
+
+// endDeletion records the endings that the results show.
+func (a *namedAction) endDeletion(offsets []int64) {
+	a.p.endDeletion(offsets, a.offsetsOf(func(err error) bool { return err == nil }),
+		a.offsetsOf(func(err error) bool { return err == private.ErrNotSaved }))
 }
 
 // forPending gives each pending message a result: a refusal, or that of do.
@@ -169,6 +201,9 @@ func (a *namedAction) checkNames() error {
 			a.keys[i] = a.p.orderKey(&rec)
 		}
 		a.hasID[i] = isIdempotent(rec)
+		if rec.Attributes().DeadLetter == nil { // a dead letter is never taken for finished
+			a.jobs = append(a.jobs, i)
+		}
 		a.pending = append(a.pending, i)
 	}
 	return nil

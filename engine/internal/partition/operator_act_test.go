@@ -128,6 +128,16 @@ func TestUnsavedDeletionIsNotConfirmed(t *testing.T) {
 			l.produce("t", "a", "b")
 			b := l.open()[1]
 			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: contains("p00000")})
+			l.call(func(e *core) { // not even the doubt can be saved
+				a := private.NamedAction{Verb: private.VerbDelete, Names: []private.MessageName{b.Name}}
+				_, err := e.ActOnNamed(l.first().Address(), a)
+				require.ErrorIs(t, err, private.ErrUnavailable)
+			})
+			require.Len(t, l.open(), 2)
+
+			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: func(path string) bool {
+				return contains("p00000")(path) && !contains("endings")(path)
+			}})
 			l.requireAct(deletion, private.ErrNotSaved, b)
 			l.requireAct(deletion, private.ErrNotSaved, b)
 			l.m.ClearFaults()

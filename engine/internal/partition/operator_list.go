@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -72,6 +73,7 @@ type lister struct {
 	corrupt       int
 	deleted       []int64
 	vacant        []int64
+	intact        time.Duration
 }
 
 // List returns a page of open messages. It changes no message, and may wait for the disk.
@@ -98,7 +100,11 @@ func (p *Partition) List(q private.ListQuery) (private.ListResult, error) {
 		return private.ListResult{}, err
 	}
 	s.trim()
+	s.intact = s.intactFrom(q.From)
 	page, err := s.readLog()
+	if err == nil && q.Endings && !q.Settled {
+		page.Endings, err = p.endingsIn(log, q.From, q.End)
+	}
 	if s.busy && q.From > 0 && page.Next < page.End {
 		p.shared.env.Sleep(listRestFactor * min(p.shared.env.Now().Sub(began), maxListTime))
 	}
@@ -281,6 +287,9 @@ func (s *lister) readLog() (private.ListResult, error) {
 		}
 	}
 	page.UnknownErrors, page.Deleted, page.Vacant = s.unknownErrors, s.deleted, s.vacant
+	if s.q.Endings && s.q.Settled {
+		page.Intact = s.intact
+	}
 	if s.q.Complete {
 		page.Corrupt = s.corrupt
 	}
@@ -295,6 +304,10 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 	}
 	if err == nil && rec.Fields.Deleted() != nil {
 		s.noteVacant(c.offset)
+	} else if err == nil && rec.IsTombstone() {
+		s.intact = min(s.intact, s.ageOf(rec.CommittedMs))
+	} else if _, removed := errors.AsType[*segment.FloorError](err); removed {
+		s.intact = min(s.intact, s.intactFrom(c.offset))
 	}
 	if s.q.Deletions && err == nil && rec.IsTombstone() {
 		return m, false, s.noteDeleted(rec.Fields.Deleted())
@@ -339,6 +352,25 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 		m.Payload = m.Payload[:min(len(m.Payload), private.PreviewBytes)]
 	}
 	return detached(m), true, nil
+}
+
+func (s *lister) ageOf(committedMs int64) time.Duration {
+	return positiveMs(s.wallMs - s.shift.Local(committedMs))
+}
+
+// intactFrom returns the least age of the records from an offset on that have left the log's start.
+func (s *lister) intactFrom(offset int64) time.Duration {
+	oldest := s.log.Oldest()
+	if offset >= oldest || !s.q.Endings || !s.q.Settled {
+		return math.MaxInt64
+	}
+	if first, err := s.log.View(oldest); err == nil {
+		return s.ageOf(first.CommittedMs)
+	}
+	if lastMs := s.log.LastMs(); lastMs > 0 {
+		return s.ageOf(lastMs)
+	}
+	return 0
 }
 
 func (s *lister) noteVacant(offset int64) {

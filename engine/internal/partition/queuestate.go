@@ -46,6 +46,8 @@ type queueState struct {
 	durable int64      // the durable frontier plus one; 0 until this table has made one durable
 	acks    *ackStages // nil until syncedAcks asks for them
 
+	endings *endingsState // nil until the first lease table, and then never replaced
+
 	dropped *segment.Log // a failed log that may still be closing; see awaitDropped
 
 	resting atomic.Pointer[tracker] // the tracker, while it rests (tracked_rest.go); set under mu

@@ -330,6 +330,9 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	if err := r.loadCursors(dir, s, hw); err != nil {
 		return err
 	}
+	if err := r.loadEndings(dir, s, hw); err != nil {
+		return err
+	}
 	p.ownsJournal.Store(true) // so that nothing else rewrites it
 	r.state = s
 	return nil

@@ -294,6 +294,8 @@ func (r *replica) applyState(log *segment.Log, s *appliedState, x entry.Entry) e
 		return r.applyChunk(s, x)
 	case entry.Cursors:
 		return r.applyCursors(log, s, x)
+	case entry.Endings:
+		return r.applyEndings(s, x)
 	}
 	return entry.ErrMalformed
 }
@@ -330,7 +332,9 @@ func (r *replica) applyOldest(log *segment.Log, s *appliedState, x entry.Entry) 
 	// this replica, new records would get the offsets in between, and must not be removed.
 	below := min(x.Offset, log.HighWatermark())
 	s.removeBelow = max(s.removeBelow, below)
-	return r.removeOld(log, s)
+	err := r.removeOld(log, s)
+	r.noteExpired(log, s, below)
+	return err
 }
 
 // removeOld removes the segments below s.removeBelow. A file that cannot be deleted must not keep

@@ -108,12 +108,14 @@ func (r *replica) ship(t *tenure, chunks int, take batchFunc) (complete bool) {
 			index, failed = t.term.Propose(x.Encode(0))
 		}
 	}
-	if c.acks != nil {
-		propose(r.entry(entry.Acks, 0).WithAcks(*c.acks))
-	}
+	// The removal goes first. Acks that have passed expired records would otherwise make them look
+	// acked, to a next leader that still has them.
 	if c.oldest > t.oldest {
 		propose(r.entry(entry.Oldest, c.oldest))
 		t.oldest = c.oldest
+	}
+	if c.acks != nil {
+		propose(r.entry(entry.Acks, 0).WithAcks(*c.acks))
 	}
 	if c.batch != nil {
 		data, at := t.chain.Batch(*c.batch)

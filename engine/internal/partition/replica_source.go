@@ -82,7 +82,8 @@ func encodeReply(entries ...entry.Entry) (reply []byte) {
 func (r *replica) serveState(log *segment.Log, s *appliedState) ([]byte, error) {
 	r.followOwnClock(s)
 	nowMs := r.p.shared.env.Wall().UnixMilli()
-	reply := encodeReply(append(r.describeLog(log, s, nowMs), r.describeJournal(s, nowMs)...)...)
+	reply := encodeReply(slices.Concat(
+		r.describeLog(log, s, nowMs), r.describeJournal(s, nowMs), r.describeEndings(s))...)
 	err := r.inDir(func(dir vfs.Dir) error {
 		runs, err := r.describeRuns(dir, s)
 		if err != nil {

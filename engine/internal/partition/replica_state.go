@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/committer"
+	"narad/engine/ending"
 	"narad/engine/event"
 	"narad/engine/internal/skew"
 	"narad/engine/ledger"
@@ -26,6 +27,7 @@ import (
 type appliedState struct {
 	acks    inflight.State
 	journal ledger.Mirror
+	endings ending.Set
 	clocks  skew.Bounds
 	// acksIndex is a Raft index by which the group had reached these acks. It is 0 if they come
 	// from a fill or from the file, because a replay of older entries may then move them back (R4).
@@ -52,16 +54,18 @@ type appliedState struct {
 	// that directory; see [topicdir.UsedName].
 	used       bool     // the log has had records, so the partition needs the mark
 	marked     []string // the files that the mark lists now
+	hasEndings bool     // there is a file of endings, or the next save writes one
 	hasCursors bool     // there is a file of cursors; they are not kept in memory
 
 	// unsaved is set by every change, and cleared by a save that completes. The other flags select
 	// the optional steps of that save. Each is cleared once its step is done, so a save that fails
 	// is resumed by the next.
-	unsaved       bool
-	endChanged    bool // flush the log, and sync its bounds
-	acksChanged   bool // write the acks
-	clocksChanged bool // write the clocks
-	removeRuns    bool // remove the runs that are no longer needed
+	unsaved        bool
+	endChanged     bool // flush the log, and sync its bounds
+	acksChanged    bool // write the acks
+	endingsChanged bool // write the endings
+	clocksChanged  bool // write the clocks
+	removeRuns     bool // remove the runs that are no longer needed
 }
 
 // noteRecords has the next save record the end of the log in its bounds.
@@ -83,6 +87,14 @@ func (s *appliedState) setAcks(acks inflight.State) {
 	s.acksIndex = 0
 	s.acksChanged = true
 	s.unsaved = true
+}
+
+// setEndings replaces the endings.
+func (s *appliedState) setEndings(endings ending.Set) {
+	if endings != s.endings {
+		s.endings = endings
+		s.hasEndings, s.endingsChanged, s.unsaved = true, true, true
+	}
 }
 
 // noteClocks has the next save write the clocks.
@@ -112,6 +124,9 @@ func (s *appliedState) progressFiles() []string {
 	names := []string{committer.AheadFile}
 	if s.journal.Bytes() != nil {
 		names = append(names, ledger.JournalName)
+	}
+	if s.hasEndings {
+		names = append(names, ending.FileName)
 	}
 	if s.hasCursors {
 		names = append(names, topicdir.CursorsName)
@@ -232,6 +247,12 @@ func (r *replica) save() error {
 // names it is durable.
 func (r *replica) saveFiles(dir vfs.Dir, s *appliedState) error {
 	p, sh := r.p, r.p.shared
+	if s.endingsChanged { // before the acks that they qualify
+		if err := s.endings.Write(dir, p.identity()); err != nil {
+			return err
+		}
+		s.endingsChanged = false
+	}
 	if s.acksChanged {
 		acks := committer.State{Committed: s.acks.Committed, Ahead: s.acks.Ahead}
 		if err := committer.Seed(dir, p.identity(), acks); err != nil {

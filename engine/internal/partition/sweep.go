@@ -55,6 +55,7 @@ func (p *Partition) warnIfCapped(table *inflight.Table) {
 // p.queue.mu and an open lease table.
 func (p *Partition) sweepLocked(now env.Instant) inflight.Effect {
 	p.queue.trackIfDue()
+	p.queue.holder.startEndings()
 	stalled := false
 	if t := p.queue.tracker; t != nil {
 		p.queue.rouse()

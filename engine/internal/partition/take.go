@@ -332,6 +332,9 @@ func (p *Partition) skip(lease inflight.Lease, cause error) {
 			return 0
 		}
 		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)
+		if skipped {
+			p.doubtLater(lease.Offset)
+		}
 		if skipped && sh.listening() {
 			sh.emit(event.CorruptSkipped{
 				Key:       p.key,

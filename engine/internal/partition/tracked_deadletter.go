@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"narad/engine/ending"
 	"narad/engine/event"
 	"narad/engine/ledger"
 	"narad/engine/private"
@@ -67,6 +68,9 @@ func (t *tracker) forward() (more bool, err error) {
 	}
 
 	offsets, letters, err := t.readDying(dying, texts)
+	if err == nil && len(offsets) > 0 {
+		err = p.doubt(offsets)
+	}
 	// The read ran without the lock. Meanwhile a message may have stopped dying, and even been
 	// acked.
 	unchanged := false
@@ -110,6 +114,7 @@ func (t *tracker) forward() (more bool, err error) {
 		return true, nil // the dead letters were deleted with that incarnation; forward them again
 	}
 
+	p.conclude(ending.Dead, stored)
 	slices.Sort(stored)
 	t.settleDying(stored, func(entry ledger.Entry) event.Event {
 		return event.DeadLettered{Key: p.key, Incarnation: source.ID, Entry: entry, Target: target.Name}
@@ -207,6 +212,7 @@ func (t *tracker) readDying(
 		}
 		if isCorrupt(err) {
 			t.settleDying([]int64{entry.Offset}, func(ledger.Entry) event.Event {
+				p.doubtLater(entry.Offset)
 				return event.CorruptSkipped{
 					Key:       p.key,
 					Offset:    entry.Offset,

@@ -41,6 +41,7 @@ func (t *tracker) skipUnordered(offset int64, cause error) {
 		lost := !l.Inherited(offset)
 		l.Intake(ledger.Refill{From: offset}, []ledger.Arrival{{Unread: true, Settled: true}})
 		if lost {
+			p.doubtLater(offset)
 			p.shared.emit(event.CorruptSkipped{
 				Key: p.key, Offset: offset, Committed: l.Frontier(), Err: cause,
 			})

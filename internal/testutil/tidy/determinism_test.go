@@ -50,6 +50,7 @@ var simulated = []string{
 	"internal/secretbox",
 	"internal/statefile",
 	"internal/zeroed",
+	"engine/ending",
 	"engine/topicdir",
 	"cluster/transport/rpc",
 	"cluster/transport/wire",

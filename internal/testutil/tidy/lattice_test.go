@@ -46,7 +46,8 @@ engine/event, engine/age, internal/statefile < engine/topicdir # directories fol
 engine/topicdir < cluster/metaraft # uses real goroutines, sockets and clocks, so only binaries link it
 engine/dispatch, internal/metastore < engine/routing # the engine and the cluster meet through its interfaces
 engine/event < engine/schedule # it decides what is due, and leaves partitions and clocks to its host
-engine/schedule, engine/age, engine/dispatch < engine/private # the engine shares these types with the cluster, not with applications
+internal/statefile < engine/ending # a set of offsets knows no partition
+engine/schedule, engine/age, engine/dispatch, engine/ending < engine/private # the engine shares these types with the cluster, not with applications
 env < engine/internal/task # it runs any work
 engine/private < engine/internal/space # it counts bytes, whoever writes them
 inflight, engine/dispatch < engine/internal/entry # formats are fuzzed without an engine
@@ -91,7 +92,7 @@ server/observe/metrics < server/observe/tracing # only it links the trace export
 server/observe/eventlog, server/observe/console, server/observe/tracing < server/observe # it only connects them
 NONE < internal/version # all binaries report their build in the same way
 internal/textfile, server/declare/terms < server/config # configuration is validated before anything starts
-engine/topicdir < server/offline/inspect # it reads files without running a broker
+engine/topicdir, engine/ending < server/offline/inspect # it reads files without running a broker
 server/offline/inspect < server/offline/repair # inspect itself changes nothing
 engine, cluster/group < server/offline/salvage # it only reads their formats, and does not know where the messages go
 server, server/sqs, server/config, server/observe, cluster/metaraft, cluster/transport/tcp, server/offline/salvage, cluster/remote/https < server/daemon # the server does not depend on the CLI

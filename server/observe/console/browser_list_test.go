@@ -137,4 +137,19 @@ func (c consoleTest) hiddenSource() {
 	c.shows("#peeked", "Failed in(hidden)")
 	require.NotContains(c.t, c.text("body"), "payroll")
 	c.screenshot("hidden-source", false)
+
+	// A user who only reads is offered no action. The letters that were redriven are not called acked.
+	_, err = c.api.CreateUser(c.t.Context(), "sue", password, []client.Grant{{Action: "read", Patterns: []string{"*"}}})
+	require.NoError(c.t, err)
+	c.logIn("sue", c.nodes[0])
+	c.shows("h1", "Your topics")
+	c.open("topic=dead", "dead")
+	c.click("#open summary")
+	c.shows("#open dl", "Failed inpayroll")
+	require.Positive(c.t, c.count("[data-act]"))
+	require.Zero(c.t, c.count("[data-act]:enabled, #actions button:enabled"))
+	c.until(`(document.querySelector("#peek-from").value = "newest") !== ""`)
+	c.click("#peek-go")
+	c.shows("#peeked", "Failed inpayroll")
+	c.until(`![...document.querySelectorAll("#peeked summary")].some((s) => s.textContent.includes("acked"))`)
 }

@@ -6,6 +6,7 @@ import (
 
 	"narad/committer"
 	"narad/engine/age"
+	"narad/engine/ending"
 	"narad/engine/ledger"
 	"narad/engine/topicdir"
 	"narad/internal/metastore"
@@ -73,6 +74,8 @@ func kindOfFile(name string) Kind {
 		return KindOffset
 	case topicdir.CursorsName:
 		return KindCursors
+	case ending.FileName:
+		return KindEndings
 	case topicdir.IncarnationFile:
 		return KindIncarnation
 	case metastore.SnapshotFile:

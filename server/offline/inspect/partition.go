@@ -70,6 +70,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			c.Kind, c.Summary = KindClock, "the skew from the last leader's clock; not read"
 		case c.Kind == KindCursors:
 			x.cursorFile(d, c)
+		case c.Kind == KindEndings:
+			x.endingsFile(d, c)
 		case c.Kind == KindLedger:
 			journal = c
 			tracked = x.ledgerFile(d, c, o)

@@ -115,6 +115,7 @@ const (
 	KindList         Kind = "partition_list"
 	KindCopyDir      Kind = "partition_copy"
 	KindMoveNote     Kind = "move_note"
+	KindEndings      Kind = "endings"
 	KindCursors      Kind = "fanout_cursors"
 	KindIncarnation  Kind = "incarnation"
 	KindSnapshot     Kind = "metastore_snapshot"

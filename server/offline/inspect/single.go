@@ -67,6 +67,8 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 		x.cleanMarkFile(d, n)
 	case KindCursors:
 		x.cursorFile(d, n)
+	case KindEndings:
+		x.endingsFile(d, n)
 	case KindClock:
 		x.clockFile(d, n)
 	case KindFormat:

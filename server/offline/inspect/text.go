@@ -95,6 +95,7 @@ var kindText = map[Kind]string{
 	KindLedgerRun:   "ledger run",
 	KindProgress:    "Raft log's synced end",
 	KindLedgerEnd:   "ledger journal's synced end",
+	KindEndings:     "endings",
 	KindCursors:     "child cursors",
 	KindIncarnation: "topic incarnation",
 	KindSnapshot:    "metastore snapshot",

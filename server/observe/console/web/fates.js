@@ -19,12 +19,19 @@ export async function showFates(topic, { id, key }) {
   if (!topic?.may.peek || !(id || key)) return at("fates").replaceChildren();
   const show = (...children) => mine === searches &&
     at("fates").replaceChildren(make("h3", {}, id ? "What became of it" : "What became of its jobs"), ...children);
-  show(note("Searching…"));
-  try {
-    const { jobs, searched, gaps } = JSON.parse(await request(path(topic, "/jobs"), id ? { id } : { key }));
-    show(...jobs.map(row), ...gaps.map((gap) => note(`Incomplete: ${gap}.`, "bad")),
-      note((jobs.length ? "" : "No job was found. ") + searched));
-  } catch (err) {
-    show(note(`Cannot search: ${err.message}.`, "bad"));
-  }
+  const search = async (earlier, token) => {
+    show(...earlier, note("Searching…"));
+    try {
+      const query = { ...(id ? { id } : { key }), ...(token && { page_token: token }) };
+      const { jobs, searched, gaps, next_page_token: next } = JSON.parse(await request(path(topic, "/jobs"), query));
+      const rows = [...earlier, ...jobs.map(row)];
+      const more = next ? [make("button", { type: "button" }, "Search further back")] : [];
+      more.forEach((button) => (button.onclick = () => search(rows, next)));
+      show(...rows, ...gaps.map((gap) => note(`Incomplete: ${gap}.`, "bad")),
+        note((rows.length ? "" : next ? "No job was found so far. " : "No job was found. ") + searched), ...more);
+    } catch (err) {
+      show(...earlier, note(`Cannot search: ${err.message}.`, "bad"));
+    }
+  };
+  await search([]);
 }

@@ -87,7 +87,7 @@ function message(m) {
     make("summary", {},
       make("span", { class: "place" }, `partition ${m.partition} · offset ${m.offset}`),
       make("code", {}, line.slice(0, 300)),
-      dead && tag(dead.reason.replaceAll("_", " "), "warn"), m.acked && tag("acked"),
+      dead && tag(dead.reason.replaceAll("_", " "), "warn"), m.settled && tag("settled"),
       make("span", { class: "dim" }, span(Math.max(Date.now() / 1000 - m.timestamp, 1)) + " ago"),
       identity(m)),
     messageFields(m));
@@ -126,7 +126,7 @@ export async function peek(topic) {
     found = await Promise.all(wanted.map(async ([p, offset]) => {
       try {
         const m = await replay(topic, p.index, offset);
-        return m && { ...m, acked: offset < p.first_unconsumed_offset };
+        return m && { ...m, settled: offset < p.first_unconsumed_offset };
       } catch (err) {
         notes.add(`Partition ${p.index}: ${err.message}.`);
       }
@@ -138,7 +138,8 @@ export async function peek(topic) {
   found = found.filter((m) => m).sort((a, b) => (a.timestamp - b.timestamp) * (from === "newest" ? -1 : 1));
   at("peeked").replaceChildren(...found.map(message), ...[...notes].map((text) => note(text, "bad")),
     note(`${plural(found.length, "message")} as of ${new Date().toLocaleTimeString()}.` +
-      (found.length ? " Some may be leased, or acked out of order." : "")));
+      (found.length ? " Others may be leased, or settled out of order. A settled message was acked, has died or was " +
+        "deleted; a search for its ID or key says which." : "")));
 }
 
 // closeDialogs cancels the dialogs, because they must not outlive the page that they ask about.
