@@ -2,6 +2,8 @@ package sqs
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -63,6 +65,9 @@ func init() {
 		actions[a.name] = a
 	}
 }
+
+// Actions returns the names of all actions.
+func Actions() []string { return slices.Sorted(maps.Keys(actions)) }
 
 // serve runs the action for a decoded request.
 func (a *action) serve(x *exchange) error {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -33,6 +34,12 @@ var assets = map[string]struct{ file, kind string }{
 	"/status/icon.svg":    {"web/icon.svg", "image/svg+xml"},
 }
 
+// dataPath serves the JSON that the page shows.
+const dataPath = "/status/data"
+
+// Paths returns the paths that the console serves.
+func Paths() []string { return append(slices.Sorted(maps.Keys(assets)), dataPath) }
+
 // pagePolicy lets the page load only its own files and call only its own server. Trusted Types make
 // the browser refuse to parse any string as markup, because payloads are untrusted.
 const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
@@ -47,7 +54,7 @@ func (c *Console) serve(w http.ResponseWriter, r *http.Request, may rights) {
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	h.Set("Cache-Control", "no-store")
 
-	if r.URL.Path == "/status/data" {
+	if r.URL.Path == dataPath {
 		c.serveData(w, r.URL.Query(), may)
 		return
 	}
