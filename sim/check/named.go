@@ -35,6 +35,10 @@ type Named struct {
 	// granted at the given time.
 	MayHaveEndedLease func(topic string, granted env.Instant) bool
 
+	// Volatile is a dead-letter topic that may be purged, deleted or unlinked, or "". Its messages
+	// are not checked, and a message that may have died is owed to nobody.
+	Volatile string
+
 	copies   map[place]*openCopy
 	order    []*openCopy     // as they were first seen
 	accepted []string        // payloads
@@ -109,6 +113,9 @@ func (c *Named) Accepted(batch []engine.Message) {
 
 // Received checks a delivery of a consume that began at asked.
 func (c *Named) Received(d *engine.Delivery, asked env.Instant, visibility time.Duration) error {
+	if d.Topic == c.Volatile {
+		return nil
+	}
 	k := c.copyOf(d)
 	if k.stopped < asked {
 		return model.Violate("MSG-03", "%v was delivered %v after its removal was confirmed", k, asked.Sub(k.stopped))
@@ -120,13 +127,17 @@ func (c *Named) Received(d *engine.Delivery, asked env.Instant, visibility time.
 
 // Settling notes that a worker is about to end its lease with op.
 func (c *Named) Settling(d *engine.Delivery, op private.AckOp) {
+	if d.Topic == c.Volatile {
+		return
+	}
 	k := c.copyOf(d)
 	k.heldUntil = min(k.heldUntil, c.Now())
 	k.putOff = k.putOff || op == private.OpReleaseAfter
 	if op == private.OpAck || op == private.OpReject {
 		k.ending = append(k.ending, &ending{asked: c.Now()})
 	}
-	c.finished[k.payload] = c.finished[k.payload] || op == private.OpAck
+	c.finished[k.payload] = c.finished[k.payload] || op == private.OpAck ||
+		(op == private.OpReject && c.Volatile != "")
 }
 
 // heldSince reports whether a worker has had k's lease from a time until now.
@@ -142,10 +153,15 @@ func FailureText(payload []byte) string { return fmt.Sprintf("%.10s has failed",
 func (c *Named) Listed(
 	topic string, f private.MessageFilter, asked env.Instant, list []private.OpenMessage, skipped []int32,
 ) error {
+	if topic == c.Volatile {
+		return nil
+	}
 	listed := map[*openCopy]bool{}
 	for _, m := range list {
 		k := c.copyOf(engine.Private.DeliveryOf(topic, &m))
-		foreignError := m.LastError != "" && !strings.HasPrefix(m.LastError, FailureText(m.Payload)) && m.State != private.StateDying
+		// The operator's own text stays with a message that the end of its link has revived.
+		mayBeRejected := m.State == private.StateDying || (c.Volatile != "" && k.mayHaveEnded(c.Now()))
+		foreignError := m.LastError != "" && !strings.HasPrefix(m.LastError, FailureText(m.Payload)) && !mayBeRejected
 		switch {
 		case k.gone < asked:
 			return model.Violate("MSG-03", "%v is listed after its deletion was confirmed", k)
@@ -161,12 +177,7 @@ func (c *Named) Listed(
 			return model.Violate("MSG-01", "%v is listed as %s while it is leased", k, m.State)
 		}
 		listed[k] = true
-		// Skip a record whose hash is not of its message ID. It is from an SQS FIFO queue, and its
-		// hash is of a deduplication ID, which the SQS front end may derive from the payload.
-		if _, idempotent := m.Fields.Hash(); idempotent && !m.Fields.IsHashOnly() && k.original == nil {
-			k.original = &Original{ID: m.Fields.Attributes().ID, Key: m.Key, stored: k}
-			c.originals = append(c.originals, k.original)
-		}
+		c.Shown(topic, m)
 	}
 	for _, k := range c.order {
 		inState := f.States == nil || (f.Allows(private.StateLeased) && c.heldSince(k, asked))
@@ -179,8 +190,22 @@ func (c *Named) Listed(
 	return nil
 }
 
+// Shown notes an open message that an operator has got, and may act on.
+func (c *Named) Shown(topic string, m private.OpenMessage) {
+	k := c.copyOf(engine.Private.DeliveryOf(topic, &m))
+	// Skip a record whose hash is not of its message ID. It is from an SQS FIFO queue, and its
+	// hash is of a deduplication ID, which the SQS front end may derive from the payload.
+	if _, idempotent := m.Fields.Hash(); idempotent && !m.Fields.IsHashOnly() && k.original == nil {
+		k.original = &Original{ID: m.Fields.Attributes().ID, Key: m.Key, stored: k}
+		c.originals = append(c.originals, k.original)
+	}
+}
+
 // Acting notes the start of an action on a listed message, and returns the check of its result.
 func (c *Named) Acting(d *engine.Delivery, a private.NamedAction) (result func(error) error) {
+	if d.Topic == c.Volatile {
+		return func(error) error { return nil }
+	}
 	k, call := c.copyOf(d), &ending{asked: c.Now(), refused: a.Verb == private.VerbRun}
 	k.ending = append(k.ending, call)
 	k.forced = k.forced || a.Force
@@ -192,7 +217,8 @@ func (c *Named) Acting(d *engine.Delivery, a private.NamedAction) (result func(e
 		c.checked[namedCheck]++
 		mayBeDone := err == nil || errors.Is(err, engine.ErrOutcomeUnknown)
 		call.refused = call.refused || !mayBeDone
-		c.finished[k.payload] = c.finished[k.payload] || (mayBeDone && a.Verb == private.VerbDelete)
+		mayVanish := a.Verb == private.VerbDeadLetter && c.Volatile != ""
+		c.finished[k.payload] = c.finished[k.payload] || (mayBeDone && (a.Verb == private.VerbDelete || mayVanish))
 		notOpen := errors.Is(err, private.ErrNotOpen)
 		if freesID {
 			c.noteDeletion(k.original, call, err == nil, notOpen)
@@ -204,6 +230,7 @@ func (c *Named) Acting(d *engine.Delivery, a private.NamedAction) (result func(e
 			return model.Violate("MSG-03", "a %s has found %v after its deletion was confirmed", a.Verb, k)
 		case err == nil && c.heldSince(k, call.asked):
 			return model.Violate("MSG-02", "a %s without force has taken %v from its worker", a.Verb, k)
+		case mayVanish: // it stays in its topic if the link goes first
 		case err == nil || (notOpen && a.Verb == private.VerbDelete):
 			k.confirm(a.Verb, c.Now())
 		}

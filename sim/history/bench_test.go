@@ -56,7 +56,7 @@ func requireProvesMuch(t testing.TB, v *Verdict) {
 	require.Zero(t, v.Undecided)
 	require.Empty(t, v.Inconclusive())
 	for p, count := range v.Tally {
-		require.Equal(t, Promise(p) != Progress && Promise(p) != OnSchedule, count.Judged > 0, Promise(p))
+		require.Equal(t, Promise(p) < Progress, count.Judged > 0, Promise(p))
 	}
 }
 

@@ -52,6 +52,7 @@ type message struct {
 	produces []*Call // by Start, even the refused ones
 	copies   []*storedCopy
 	actions  []*Call // of operators
+	finds    []*Call
 	// sent is when the first produce began, and delay the shortest that any has asked for.
 	sent, delay time.Duration
 }
@@ -121,6 +122,7 @@ func Check(h *History) *Verdict {
 	c.checkSizeLimits()
 	c.checkProgress()
 	c.checkSchedules()
+	c.checkAnswers()
 
 	slices.SortStableFunc(c.verdict.Violations, func(a, b *Violation) int { return cmp.Compare(a.At, b.At) })
 	c.verdict.Tally = c.tally
@@ -184,6 +186,9 @@ func newChecker(h *History) *checker {
 			deliveries = append(deliveries, call)
 		case call.Op == Consume:
 			t.consumes = append(t.consumes, call)
+		case call.Op == Find:
+			m := messageOf(call)
+			m.finds = append(m.finds, call)
 		case call.Outcome == Refused:
 		case call.Handle != "":
 			settles = append(settles, call)

@@ -84,6 +84,8 @@ func story(t *testing.T, nodes int, topics []Topic, text string) *History {
 		case Consume:
 			c.Partition, c.Pinned = int(number(fields["partition"])), fields["partition"] != ""
 			c.Outcome = cmp.Or(Outcome(name), OK)
+		case Find:
+			c.Message, c.Offset, c.State, c.Partial = name, offsets[place], State(fields["state"]), fields["partial"] != ""
 		case Run, Remove, DeadLetter, Redrive, Purge, Drained:
 			c.Message = name
 		default:

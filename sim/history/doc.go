@@ -10,7 +10,8 @@
 // purged; that only failures are counted; and that keys keep their order and topics their limits.
 // Porcupine checks that the calls on each stored copy of a message are linearizable, and so are the
 // deliveries of each ordered key. A [Header.Complete] history must also show [Progress].
-// A schedule is judged by the nodes' wall clocks, and its messages like those of a client.
+// A schedule is judged by the nodes' wall clocks, and its messages like those of a client. What a
+// search says of a message is judged against the calls on that message.
 //
 // # What it does not verify
 //

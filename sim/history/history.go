@@ -148,6 +148,9 @@ const (
 	DeadLetter Op = "dead-letter"
 	// Redrive sends the dead letters in Topic back, or only Message if that is set.
 	Redrive Op = "redrive"
+	// Find is what a search of Topic, or a refused cancellation, has said about one message:
+	// Message, State, Partial, and for an Open one Partition and Offset. Its outcome is always OK.
+	Find Op = "find"
 	// Purge is a purge or a deletion of Topic. Its End is when every node has learned of it.
 	Purge Op = "purge"
 	// SetSchedule is a creation or an edit that gives Topic a schedule, or removes it: Schedule.
@@ -157,6 +160,19 @@ const (
 	// for longer than any lease or delay. Loss is judged only for the messages that were accepted
 	// before its Start. Its outcome is always OK.
 	Drained Op = "drained"
+)
+
+// State is the answer of a [Find].
+type State string
+
+// The answers.
+const (
+	Open     State = "open" // waiting, delayed, running or retrying
+	Finished State = "finished"
+	Dead     State = "dead"
+	Deleted  State = "deleted"
+	Untold   State = "unknown"
+	Absent   State = "absent" // the search would have matched the message, and has not listed it
 )
 
 // Outcome is how a [Call] ended, as its client saw it.
@@ -220,6 +236,10 @@ type Call struct {
 	// Embedded marks a Deliver to a consumer in the node's own process. That consumer ends with the
 	// process, so its lease is not saved at a graceful stop.
 	Embedded bool `json:"embedded,omitempty"`
+
+	State State `json:"state,omitempty"`
+	// Partial marks a Find whose search has reported a gap, or has left jobs out.
+	Partial bool `json:"partial,omitempty"`
 
 	// Incarnation is the ID that the topic had for a Produce or a Deliver, or that a Purge has
 	// ended. It is optional, and narrows what a purge excuses.

@@ -27,6 +27,7 @@ const (
 	WithinLimits                // leases stay within the concurrencies and rates, and a topic within its size
 	Progress                    // absent faults, a waiting consumer gets a due message, and a topic with room accepts
 	OnSchedule                  // the latest occurrence of a schedule runs, and never early
+	RightAnswers                // a search says what became of a job, or that it cannot tell
 	promiseCount
 )
 
@@ -43,6 +44,7 @@ var promises = [promiseCount]struct{ check, text string }{
 	WithinLimits: {"limits", "a limit holds"},
 	Progress:     {"liveness", "work is not held up"},
 	OnSchedule:   {"schedules", "a schedule is kept"},
+	RightAnswers: {"answers", "a search is right"},
 }
 
 // String returns the promise in a user's words.

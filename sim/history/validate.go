@@ -102,7 +102,7 @@ func (h *History) firstHastyDrain() *invalidElement {
 var (
 	// The operations that name a lease by its handle, and those that name a message.
 	opsWithHandle  = []Op{Ack, Nack, Release, Reject, Extend, Delete, ChangeVisibility}
-	opsWithMessage = []Op{Produce, Deliver, Run, Remove, DeadLetter}
+	opsWithMessage = []Op{Produce, Deliver, Run, Remove, DeadLetter, Find}
 	allOps         = slices.Concat(opsWithMessage, opsWithHandle,
 		[]Op{Consume, Redrive, Purge, SetSchedule, Drained})
 )
@@ -112,7 +112,7 @@ func (op Op) isKnown() bool { return slices.Contains(allOps, op) }
 // possibleOutcomes returns the outcomes that a call with this operation can have.
 func (op Op) possibleOutcomes() []Outcome {
 	switch op {
-	case Deliver, Drained:
+	case Deliver, Drained, Find:
 		return []Outcome{OK}
 	case Consume:
 		return []Outcome{OK, Unknown}
@@ -242,6 +242,9 @@ func (v *validator) call(c *Call) error {
 		if err = cmp.Or(err, c.Schedule.validate()); !v.hasEpoch {
 			err = cmp.Or(err, errors.New(`a schedule needs the header's "epoch"`))
 		}
+	}
+	if c.Op == Find {
+		err = cmp.Or(err, requireOneOf("state", c.State, []State{Open, Finished, Dead, Deleted, Untold, Absent}))
 	}
 	if c.Op == Deliver {
 		err = cmp.Or(err, requireText("handle", c.Handle))

@@ -115,6 +115,8 @@ var rules = map[string]string{
 	"MSG-03":  "No crash or failover undoes a confirmed action on a named message.",
 	"MSG-04":  "No action lets a message overtake an earlier one of its key.",
 	"MSG-06":  "A deletion frees a message's ID, and nothing else does.",
+	"MSG-10":  "A search reports only an ending that has happened, and knows of an ordinary ack.",
+	"MSG-11":  "A search without gaps finds an open job, and a cancellation takes only its user's.",
 	"PUMP-13": "A deleted topic leaves nothing in memory.",
 	"Q-08":    "After a kill, the next process first syncs everything the killed process wrote.",
 	"REC-07":  "A start is clean only after a graceful stop, and only if the files have not changed since.",

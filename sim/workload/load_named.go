@@ -22,9 +22,9 @@ import (
 func init() { registerInCluster(using(namedActions), withNamedActions) }
 
 // NamedProfile has operators list, delete, run, dead-letter and redrive the messages of a plain,
-// tracked or ordered topic while workers consume it, under the faults of fault_table.go. Its seeds
-// alternate between one node, three nodes with one copy, and three copies. check.Named judges what
-// clients are told.
+// tracked or ordered topic while workers consume it, and find and cancel its jobs, under the faults
+// of fault_table.go. Its seeds alternate between one node, three nodes with one copy, and three
+// copies. check.Named and the history judge what clients are told.
 const NamedProfile Profile = "named"
 
 // namedActions is the feature of such a run.
@@ -88,6 +88,7 @@ type namedRun struct {
 	*clusterRun
 	judge  *check.Named
 	listed map[string][]private.OpenMessage // by topic; any of them may have finished since
+	jobs   []engine.Message                 // those that were accepted
 }
 
 func withNamedActions(f *clusterRun) part {
@@ -96,14 +97,25 @@ func withNamedActions(f *clusterRun) part {
 		Now: f.w.Now, Ordered: ordered, Dispatched: !ordered && !f.plan.hasReplicas(),
 		Outage: h.hadOutage, MayHaveEndedLease: h.mayHaveEndedLease,
 	}}
+	if len(f.plan.Topics) > 1 && f.w.Chance(1, 2) {
+		n.judge.Volatile = f.plan.Topics[1].Name
+	}
 	f.counted = append(f.counted, n.judge.Checks)
 	f.beforeCrash = n.deleteBeforeCrash
 	f.skewClocks()
 	return part{
-		setUp:   func() { f.e.Sleep(5 * time.Second) }, // until the partitions are served
-		traffic: n.startOperators, heal: n.resend, drain: n.runDelayed, pending: n.pending,
+		setUp:   n.setUp,
+		traffic: n.startOperators, heal: n.heal, drain: n.runDelayed, pending: n.pending,
+		audit:   n.findSome,
 		verdict: n.judge.Verdict,
 		draft:   n.giveID, producing: n.producing, consumed: n.consumed, settling: n.settling,
+	}
+}
+
+func (n *namedRun) setUp() {
+	n.e.Sleep(5 * time.Second) // until the partitions are served
+	if n.judge.Dispatched && (n.plan.Machines == 1 || n.w.Chance(1, 3)) {
+		n.findSpilled()
 	}
 }
 
@@ -120,6 +132,18 @@ func (n *namedRun) startOperators() {
 	for range n.plan.Consumers {
 		every("operator", time.Second, n.operate)
 	}
+	every("searcher", time.Second, n.find)
+	every("canceller", 3*time.Second, n.cancel)
+	if n.judge.Volatile != "" {
+		every("forgetter", 10*time.Second, n.forgetLetters)
+	}
+}
+
+func (n *namedRun) heal() {
+	for n.judge.Volatile != "" && !n.relink() {
+		n.e.Sleep(time.Second)
+	}
+	n.resend()
 }
 
 // deleteBeforeCrash starts a deletion, and returns just after its response or in the middle of it.
@@ -147,6 +171,7 @@ func (n *namedRun) producing(_ *node, _ []int, batch []engine.Message) func(erro
 	return func(err error) {
 		if err == nil {
 			n.judge.Accepted(batch)
+			n.jobs = append(n.jobs, batch...)
 		}
 	}
 }
