@@ -25,6 +25,10 @@ type Restored struct {
 	// Dedup makes it its producer's again, who can then cancel it. Without a Token it is also
 	// idempotent as it was before, both for that producer and for a repeat of this call.
 	Dedup *Dedup `json:"dedup,omitempty"`
+	// TopicID is the [Topic.ID] of a topic that is being restored, for all messages of a batch or
+	// none. No schema or size limit then applies, and the batch is refused once the topic has
+	// another ID, or the restore has ended.
+	TopicID string `json:"topic_id,omitempty"`
 }
 
 // Dedup is what the repeats of an idempotent message share with it, apart from its key.

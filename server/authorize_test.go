@@ -133,6 +133,14 @@ func TestChangesAreGuarded(t *testing.T) {
 		check("DELETE /users/ann/keys/"+ann.AccessKeys[0].ID, "")
 		check("DELETE /users/ann", "")
 
+		const restoreLog = "/topics/" + metastore.RestoreLog
+		check("POST "+restoreLog+"/restore", `{"backup_ms":1}`)
+		check("POST /topics/saved/restore", `{"backup_ms":1}`)
+		check("POST /topics/saved/restore", `{"backup_ms":1,"schemas":[true]}`)
+		check("POST /topics/saved/restore?purge=true", `{"backup_ms":1}`)
+		require.Equal(t, 204, send("DELETE /topics/saved", "").Code)
+		require.Equal(t, 204, send("DELETE "+restoreLog, "").Code)
+
 		// An owner needs no grants, so the topics that are changed below belong to root.
 		check("POST /topics", `{"name":"own"}`)
 		check("POST /topics", `{"name":"own-child","parent":"own"}`)

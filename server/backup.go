@@ -15,6 +15,7 @@ const holdsPath = "/v1/holds/{id}"
 func (s *Server) backupRoutes() []route {
 	return []route{
 		{"GET /v1/about", s.about},
+		{"POST /v1/topics/{topic}/restore", s.withLongDeadline(s.restoreTopic)},
 		{"PUT " + holdsPath, s.putHold},
 		{"DELETE " + holdsPath, s.deleteHold},
 	}

@@ -24,6 +24,7 @@ type topicBody struct {
 type describedBody struct {
 	topicBody
 	Tags             metastore.Labels `json:"tags,omitempty"`
+	Record           *recordBody      `json:"record,omitempty"`
 	SchemaVersion    int              `json:"schema_version"`
 	Schema           json.RawMessage  `json:"schema,omitempty"`
 	PartitionStats   []partitionBody  `json:"partition_stats"`
@@ -41,6 +42,7 @@ type partitionBody struct {
 	Oldest          int64  `json:"oldest_offset"`
 	Next            int64  `json:"next_offset"`
 	HighWatermark   int64  `json:"high_watermark"`
+	Lineage         uint64 `json:"log_lineage,omitempty"` // see [metastore.Assignment.LogLineage]
 	SizeBytes       int64  `json:"size_bytes"`
 	OldestSegmentAt int64  `json:"oldest_segment_at,omitempty"` // Unix seconds of the first message
 	OwnerNode       string `json:"owner_node"`
@@ -106,6 +108,8 @@ func (s *Server) getTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
+	// Before the offsets, so that those of an old log never seem to be of its successor.
+	placement := s.state().Placement(x.topic)
 	var view cluster.TopicStats
 	var verdict health.Verdict
 	if partition == engine.AnyPartition {
@@ -119,6 +123,7 @@ func (s *Server) getTopic(x *exchange) error {
 
 	body := describedBody{topicBody: x.topicBodyOf(&view.Topic), Consumers: view.Waiting}
 	body.Tags = view.Topic.Tags
+	body.Record = x.recordBodyOf(&view.Topic)
 	body.Problems = verdict
 	body.Status = view.Schedule
 	if view.Topic.Tracked {
@@ -128,6 +133,7 @@ func (s *Server) getTopic(x *exchange) error {
 		p := &view.Partitions[i]
 		stat := s.partitionBodyOf(p)
 		stat.FanoutOnly = view.Topic.FanoutOnly
+		stat.Lineage = placement.Of(p.Partition).LogLineage()
 		if view.Topic.Tracked && stat.backlogBody != nil {
 			stat.retriesBody = &retriesBody{Delayed: p.Delayed, Retrying: p.Retrying, Dying: p.Dying}
 			stat.AtLimit = p.AtLimit

@@ -413,6 +413,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 1, default: 100}, description: Clamped to 1000.}
         - {name: page_token, in: query, allowEmptyValue: true, schema: {type: string}}
         - {name: dead_letter_topic, in: query, schema: {type: string}, description: Lists only the topics whose dead letters go to this one.}
+        - {name: current, in: query, schema: {type: boolean, default: false}, description: "Ask the leader first, so that the list has every topic that any node has created."}
       responses:
         "200":
           description: Topics, sorted by name.
@@ -476,6 +477,26 @@ paths:
       responses:
         "200":
           description: The topic, with a new id.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/restore:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: restoreTopic
+      tags: [topics]
+      summary: Create a topic as a backup has it
+      description: >-
+        It needs an admin, and can be repeated. Only an empty cluster accepts the topic
+        `narad-restore-in-progress`, and any other is 409 unless that one exists.
+      parameters:
+        - {name: dry_run, in: query, schema: {type: boolean, default: false}, description: "Only check the topic, without its owner and its links. It needs no restore."}
+        - {name: purge, in: query, schema: {type: boolean, default: false}, description: Discard the messages that have been restored to it.}
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/RestoredTopic"}}}
+      responses:
+        "200":
+          description: The topic.
           content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/pause:
@@ -1308,6 +1329,13 @@ components:
       properties:
         accepted: {type: integer}
         ids: {type: array, items: {type: string}, description: "In a tracked topic, the IDs of the messages, in order."}
+    TopicRecord:
+      type: object
+      description: What only an admin is told of a topic, for a backup.
+      properties:
+        properties: {type: object, additionalProperties: {type: string}, description: The attributes of an SQS queue that are no settings.}
+        modified_at: {type: integer, format: int64, description: "When those or its settings were last changed, in Unix seconds."}
+        backup_ms: {type: integer, format: int64, description: The time of the backup from which it was restored.}
     RestoredBatch:
       type: object
       required: [messages]
@@ -1328,6 +1356,7 @@ components:
         token: {type: string, description: "At most 128 bytes. A tracked topic drops a message that repeats a token within its deduplication window."}
         sent_at_ms: {type: integer, format: int64, description: "When it was first produced, which begins that window. Default: now."}
         dedup: {$ref: "#/components/schemas/Dedup"}
+        topic_id: {type: string, description: "The `id` of a topic that is being restored. No schema or size limit then applies. It is 409 once the topic has another, or the restore has ended."}
     Dedup:
       type: object
       description: >-
@@ -1542,6 +1571,24 @@ components:
             on_behalf_of: {type: string, description: "Makes this user the owner instead, as a restore does. It needs an admin."}
             backup_ms: {type: integer, format: int64, description: "When the backup began from which the topic is restored, in Unix milliseconds. It needs an admin."}
             replicas: {type: integer, description: "The copies of each message: 1 or 3. The default is the parent's number, or else 1. It cannot be changed. 3 gets 409 with fewer than three nodes, or with a dead-letter topic that has one copy."}
+    RestoredTopic:
+      allOf:
+        - {$ref: "#/components/schemas/TopicSettings"}
+        - type: object
+          required: [backup_ms]
+          properties:
+            backup_ms: {type: integer, format: int64, description: "The time of the backup, in Unix milliseconds."}
+            replicas: {type: integer, description: A development server keeps one copy all the same.}
+            owner: {type: string}
+            parent: {type: string}
+            fanout_delay_ms: {type: integer, format: int64}
+            schemas: {type: array, nullable: true, items: {$ref: "#/components/schemas/JSON"}, description: "All versions, oldest first."}
+            created_at: {type: integer, format: int64, description: "In Unix seconds, like the times below."}
+            modified_at: {type: integer, format: int64}
+            properties: {type: object, nullable: true, additionalProperties: {type: string}, description: The attributes of an SQS queue that are no settings.}
+            tags: {type: object, nullable: true, additionalProperties: {type: string}}
+            runs_after: {type: integer, format: int64, description: The schedule goes on with the first occurrence after this time.}
+            last_run: {type: integer, format: int64}
     TopicChange:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}
@@ -1609,6 +1656,7 @@ components:
           required: [schema_version, partition_stats, waiting_consumers]
           properties:
             tags: {type: object, additionalProperties: {type: string}, description: Set through the SQS front.}
+            record: {$ref: "#/components/schemas/TopicRecord"}
             schema_version: {type: integer, description: 0 without a schema.}
             schema: {$ref: "#/components/schemas/JSON"}
             partition_stats: {type: array, items: {$ref: "#/components/schemas/Partition"}}
@@ -1647,6 +1695,7 @@ components:
         oldest_segment_at: {type: integer, format: int64, description: "Absent in an empty partition."}
         next_offset: {type: integer, format: int64}
         high_watermark: {type: integer, format: int64, description: The offset after the last consumable message.}
+        log_lineage: {type: integer, format: int64, description: "It changes whenever the partition may have lost its latest messages, so that their offsets are used again."}
         waiting_messages: {type: integer, format: int64, description: Neither leased nor acked.}
         leased_messages: {type: integer, description: "Currently leased."}
         acked_ahead_messages: {type: integer, description: "Acked above `first_unconsumed_offset`."}

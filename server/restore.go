@@ -44,11 +44,12 @@ func (s *Server) restoreMessages(x *exchange) error {
 
 // restoredBody is the field "restored" of a message.
 type restoredBody struct {
-	DeadLetter *deadLetterBody `json:"dead_letter"`
-	NoCopies   bool            `json:"no_copies"`
-	Token      string          `json:"token"`
-	SentMs     int64           `json:"sent_at_ms"`
-	Dedup      *dedupBody      `json:"dedup"`
+	DeadLetter *deadLetterBody    `json:"dead_letter"`
+	NoCopies   bool               `json:"no_copies"`
+	Token      string             `json:"token"`
+	SentMs     int64              `json:"sent_at_ms"`
+	Dedup      *dedupBody         `json:"dedup"`
+	TopicID    engine.Incarnation `json:"topic_id"`
 }
 
 type dedupBody struct {
@@ -81,7 +82,8 @@ func decodeRestored(raw []byte, m *engine.Message) error {
 	if b.SentMs < 0 {
 		return badf("sent_at_ms must not be negative")
 	}
-	m.DedupID, m.Restored = b.Token, &private.Restored{NoCopies: b.NoCopies, SentMs: b.SentMs}
+	m.DedupID = b.Token
+	m.Restored = &private.Restored{NoCopies: b.NoCopies, SentMs: b.SentMs, TopicID: b.TopicID}
 	if d := b.Dedup; d != nil {
 		if len(d.Hash) != len(record.Hash{}) {
 			return badf("the hash of dedup must have %d bytes", len(record.Hash{}))

@@ -186,6 +186,13 @@ func (s *Server) listTopics(x *exchange) error {
 	}
 	limit = min(limit, maxPageSize)
 	after, _ := q.first("page_token")
+	if current, err := q.flag("current"); err != nil {
+		return err
+	} else if current {
+		if err := x.call.CatchUp(); err != nil {
+			return err
+		}
+	}
 
 	var topics []topicBody // one more than the limit, which shows whether there is a next page
 	if target, given := q.first("dead_letter_topic"); given {

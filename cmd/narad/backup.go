@@ -1,258 +1,139 @@
 package main
 
 import (
-	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"maps"
-	"net/http"
-	"net/url"
-	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"narad/client"
-	"narad/internal/metastore"
-	"narad/server/broker"
+	"narad/server/backup"
 )
 
-const backupLong = `Save a running cluster in a new directory: its topics with their settings, schemas, pauses and
+const backupLong = `Save a running cluster in a directory: its topics with their settings, schemas, pauses and
 children, its users with their grants and passwords, and its open messages. Producers and workers go
-on meanwhile. It needs an admin, and only you can read the directory.
+on meanwhile. It needs an admin, and only you can read the files. The directory must be new or
+empty, and may be the top of a volume.
 
-The backup has every message that was accepted before it began and is still open when it ends. If
-one may be missing, the command exits with status 1 and says why, and "narad restore" refuses the
-directory. See docs/operations/backup.md.`
+The backup has every job that was open at one instant, which it prints. If one may be missing, the
+command exits with status 1, says why, and leaves nothing behind. See docs/operations/backup.md.`
 
-// alwaysLacking is what no backup has.
-var alwaysLacking = []string{
-	"finished messages, whose IDs thus drop no duplicates, and the failure counts of open ones",
-	"the password of the root user, remotes, and the configuration of the nodes",
-	"SQS access keys, tags, and queue attributes that are no topic settings, such as DelaySeconds",
+const restoreLong = `Give an empty cluster the users, topics and open messages of a directory that "narad backup" has
+written. Run it as the root user. The backup and the cluster are checked first, so one that is
+damaged or does not fit changes nothing. From then until the restore has finished, the cluster
+refuses produces and consumes.
+
+After an interruption, run the command again, from any machine. It continues where it stopped, and
+stores nothing twice. Or give the restore up with --abandon, which deletes the topics and users that
+it has made. See docs/operations/backup.md.`
+
+func outageWaitVar(cmd *cobra.Command, wait *time.Duration) {
+	durationVar(cmd.Flags(), wait, "wait", backup.DefaultWait, "how long to wait for a node that is down")
 }
 
-// backup is one run of "narad backup".
-type backup struct {
-	*exporter
-	manifest manifest
-	topics   []*topicExport // in the order of manifest.Topics
+// clusterOf returns c as package backup needs it.
+func (a *app) clusterOf(c *client.Client, wait time.Duration) *backup.Cluster {
+	return &backup.Cluster{
+		Client: c, Wait: wait, Note: a.note,
+		NewProgress: func(inBytes bool) backup.Progress {
+			p := newProgress(a.stderr)
+			p.bytes = inBytes
+			return exportedProgress{p}
+		},
+	}
+}
+
+// targetCluster is like clusterOf, for a command that stores messages. Its client makes no retries.
+func (a *app) targetCluster(wait time.Duration) (*backup.Cluster, error) {
+	l, err := a.login()
+	if err != nil {
+		return nil, err
+	}
+	c, err := a.clientWithAttempts(l, 1)
+	return a.clusterOf(c, wait), err
+}
+
+type exportedProgress struct{ *progress }
+
+func (p exportedProgress) Set(done, total int64) { p.set(done, total) }
+func (p exportedProgress) Clear()                { p.clear() }
+
+func instantText(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+
+func contentsText(s backup.Summary) string {
+	return fmt.Sprintf("%d topics, %d users and %d messages", s.Topics, s.Users, s.Messages)
 }
 
 func (a *app) backupCommand() *cobra.Command {
-	b := &backup{exporter: &exporter{app: a, isBackup: true}}
+	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "backup DIR",
 		Short: "Save the topics, users and open messages of a running cluster",
 		Long:  backupLong,
 		Args:  args(1, 1, "the name of a new directory"),
 		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, dirs []string) error {
-			b.client, b.filter.All = c, true
 			ctx, stop := untilInterrupt(cmd.Context())
 			defer stop()
-			return b.run(ctx, filepath.Clean(dirs[0]))
+			cluster := a.clusterOf(c, wait)
+			if !isTerminal(a.stderr) { // cron mails whatever a job writes there
+				cluster.Note = nil
+			}
+			saved, err := cluster.Backup(ctx, dirs[0])
+			if err != nil {
+				return fmt.Errorf("nothing was saved: %w", err)
+			}
+			line := fmt.Sprintf("saved %s in %s, as of %s",
+				contentsText(saved), dirs[0], instantText(saved.Instant))
+			if len(saved.Lacks) > 0 {
+				line += "; it lacks " + strings.Join(saved.Lacks, "; ")
+			}
+			return a.print("%s\n", printable(line))
 		}),
 	}
-	durationVar(cmd.Flags(), &b.wait, "wait", defaultOutageWait,
-		"how long to wait for a node that is down")
+	outageWaitVar(cmd, &wait)
 	return cmd
 }
 
-func (b *backup) run(ctx context.Context, dir string) error {
-	if entries, _ := os.ReadDir(dir); len(entries) > 0 {
-		return fmt.Errorf("%s is not empty: each backup needs a directory of its own", dir)
-	}
-	// The topics come first, so that their owners are among the users.
-	err := b.retryOutage(ctx, b.wait, func() error {
-		b.manifest = manifest{
-			Version: manifestVersion, BeganMs: time.Now().UnixMilli(),
-			Lacks: slices.Clone(alwaysLacking),
-		}
-		b.topics, b.names = nil, nil
-		if err := b.saveTopics(ctx); err != nil {
-			return err
-		}
-		return b.saveUsers(ctx)
-	})
-	if err != nil {
-		return err
-	}
-	if err := makePrivateDirectory(dir); err != nil {
-		return err
-	}
-	if err := b.saveMessages(ctx, dir); err != nil {
-		return err
-	}
-
-	b.manifest.Omissions = b.omissions
-	if err := b.manifest.write(dir); err != nil {
-		return err
-	}
-	if len(b.omissions) > 0 {
-		return fmt.Errorf("the backup in %s is incomplete: %s", dir, strings.Join(b.omissions, "; "))
-	}
-	b.note("%s", b.manifest.lacksText())
-	return b.print("saved %s in %s\n", b.manifest.summary(), dir)
-}
-
-func makePrivateDirectory(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	if err := os.Chmod(dir, 0o700); err != nil { // it may have existed
-		return err
-	}
-	return syncDirectory(filepath.Dir(dir))
-}
-
-func (b *backup) saveUsers(ctx context.Context) error {
-	users, err := b.client.Users(ctx)
-	if err != nil {
-		return err
-	}
-	isSaved := map[string]bool{}
-	for _, u := range users {
-		if u.Root {
-			continue
-		}
-		hashes, err := b.client.PasswordHashes(ctx, u.Name)
-		if hasCode(err, broker.CodeNotFound) {
-			continue // it has just been deleted
-		} else if err != nil {
-			return err
-		}
-		b.manifest.Users = append(b.manifest.Users, savedUser{u.Name, u.Grants, hashes})
-		isSaved[u.Name] = true
-	}
-	for i, t := range b.manifest.Topics {
-		if !isSaved[t.Owner] { // whoever restores the topic will own it
-			b.manifest.Topics[i].Owner = ""
-		}
-	}
-	return nil
-}
-
-// childLink is an entry in the server's list of a topic's children.
-type childLink struct {
-	client.LinkStatus
-	PauseReason string `json:"pause_reason"`
-	Remote      *struct {
-		Name  string `json:"name"`
-		Topic string `json:"topic"`
-	} `json:"remote"`
-}
-
-func (b *backup) saveTopics(ctx context.Context) error {
-	topics, err := b.client.Topics(ctx)
-	if err != nil {
-		return err
-	}
-	links := map[string]childLink{}
-	for _, t := range topics {
-		if t.Name == metastore.RestoreLog {
-			return fmt.Errorf("a restore of this cluster has not finished: run it again, or delete %s",
-				t.Name)
-		}
-		if t.Role == "parent" {
-			if err := b.readLinks(ctx, t.Name, links); err != nil {
+func (a *app) restoreCommand() *cobra.Command {
+	var wait time.Duration
+	var abandon bool
+	cmd := &cobra.Command{
+		Use:   "restore DIR",
+		Short: "Bring a backup back on an empty cluster",
+		Long:  restoreLong,
+		Args: func(cmd *cobra.Command, dirs []string) error {
+			if abandon {
+				return args(0, 0, "no directory with --abandon")(cmd, dirs)
+			}
+			return args(1, 1, "the directory of a backup")(cmd, dirs)
+		},
+		RunE: func(cmd *cobra.Command, dirs []string) error {
+			cluster, err := a.targetCluster(wait)
+			if err != nil {
 				return err
 			}
-		}
-	}
-	for _, t := range topics {
-		if link := links[t.Name]; link.Remote == nil {
-			if err := b.saveTopic(ctx, t.Name, link); err != nil {
+			ctx, stop := untilInterrupt(cmd.Context())
+			defer stop()
+			if abandon {
+				topics, users, err := cluster.Abandon(ctx)
+				if err != nil {
+					return err
+				}
+				return a.print("gave the restore up, and deleted its %d topics and %d users\n", topics, users)
+			}
+			restored, err := cluster.Restore(ctx, dirs[0])
+			if err != nil {
 				return err
 			}
-		}
+			for _, lacking := range restored.Lacks {
+				a.note("the backup lacks %s", lacking)
+			}
+			return a.print("restored %s\n", contentsText(restored))
+		},
 	}
-	return nil
-}
-
-// readLinks adds a parent's links to those by child, and notes that the backup lacks remote ones.
-func (b *backup) readLinks(ctx context.Context, parent string, byChild map[string]childLink) error {
-	var list struct {
-		Children []childLink `json:"children"`
-	}
-	text, err := b.client.ChildrenJSON(ctx, parent, false)
-	if err == nil {
-		err = json.Unmarshal(text, &list)
-	}
-	for _, k := range list.Children {
-		if byChild[k.Name] = k; k.Remote != nil {
-			b.manifest.Lacks = append(b.manifest.Lacks, fmt.Sprintf(
-				"the remote child %s, which copies %s to %s of the remote %s and was %d messages behind",
-				k.Name, parent, k.Remote.Topic, k.Remote.Name, k.Lag))
-		}
-	}
-	return err
-}
-
-func (b *backup) saveTopic(ctx context.Context, name string, link childLink) error {
-	var text json.RawMessage
-	err := b.client.Call(ctx, http.MethodGet, "/v1/topics/"+url.PathEscape(name), nil, nil, &text)
-	if err != nil {
-		return err
-	}
-	var t client.Topic
-	saved := savedTopic{Name: name}
-	err = errors.Join(json.Unmarshal(text, &t), json.Unmarshal(text, &saved.Settings))
-	if err != nil {
-		return err
-	}
-	maps.DeleteFunc(saved.Settings, func(field string, _ json.RawMessage) bool {
-		return metastore.SettingNamed(field) == nil
-	})
-	saved.Replicas, saved.Owner, saved.Paused = t.Replicas, t.Owner, t.DeliveryPaused
-
-	if t.Parent != "" {
-		saved.Link = &savedLink{t.Parent, t.FanoutDelayMs, t.LinkPaused, link.PauseReason}
-	} else if t.SchemaVersion > 0 {
-		schemas, err := b.client.Schemas(ctx, name)
-		if err != nil {
-			return err
-		}
-		for _, v := range schemas.Versions {
-			saved.Schemas = append(saved.Schemas, v.Schema)
-		}
-	}
-	t.PartitionStats, t.Schema = nil, nil // a cluster may have thousands of topics
-	b.manifest.Topics = append(b.manifest.Topics, saved)
-	b.topics = append(b.topics, &topicExport{exporter: b.exporter, topic: t})
-	b.names = append(b.names, name)
-	return nil
-}
-
-// saveMessages exports all topics together. What they may lack goes to b.omissions.
-func (b *backup) saveMessages(ctx context.Context, dir string) error {
-	if err := b.writeFiles(ctx, b.topics, exportPaths(dir, b.topics)); err != nil {
-		return err
-	}
-	var after []client.Topic
-	err := b.retryOutage(ctx, b.wait, func() (err error) {
-		after, err = b.client.Topics(ctx)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	byName := map[string]client.Topic{}
-	for _, t := range after {
-		byName[t.Name] = t
-	}
-
-	for i, t := range b.topics {
-		b.manifest.Topics[i].Messages, b.manifest.Topics[i].SHA256 = t.w.Messages(), t.w.Checksum()
-		// The export has followed the ways on which jobs could move when it began.
-		was, now := t.topic, byName[t.topic.Name]
-		relinked := now.DeadLetterTopic != was.DeadLetterTopic || now.Parent != was.Parent
-		if now.ID == was.ID && relinked {
-			b.omit(was.Name, "its parent or its dead-letter topic has changed during the backup")
-		}
-	}
-	return nil
+	cmd.Flags().BoolVar(&abandon, "abandon", false,
+		"give up a restore that has not finished, and delete what it has made; takes no DIR")
+	outageWaitVar(cmd, &wait)
+	return cmd
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -20,6 +21,7 @@ import (
 	"narad/client"
 	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
+	"narad/server/backup"
 	"narad/server/backup/messagefile"
 )
 
@@ -150,7 +152,7 @@ func (c securedCluster) load() (stop func()) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var running sync.WaitGroup
 	for _, topic := range []string{"busy", "busy-replicated"} {
-		for batch := range slices.Chunk(numberedJobs(0, 2*client.MaxPage, 50), importBatchMessages) {
+		for batch := range slices.Chunk(numberedJobs(0, 2*client.MaxPage, 50), backup.BatchMessages) {
 			require.NoError(c.t, c.api.ProduceBatch(ctx, topic, batch))
 		}
 		running.Go(func() {
@@ -171,6 +173,24 @@ func (c securedCluster) load() (stop func()) {
 	return stop
 }
 
+const manifestName = "backup.json"
+
+func exportPath(dir, topic string) string { return filepath.Join(dir, topic+".jsonl") }
+
+// manifest has the fields of a backup's manifest that a restore brings back.
+type manifest struct {
+	InstantMs     int64 `json:"instant_ms"`
+	Lacks         []string
+	Users, Topics []map[string]any
+}
+
+func readManifest(t *testing.T, dir string) (m manifest) {
+	text, err := os.ReadFile(filepath.Join(dir, manifestName))
+	require.NoError(t, err)
+	require.NoError(t, json.Unmarshal(text, &m))
+	return m
+}
+
 // savedJobs returns the jobs of a topic in a backup, in an order that does not depend on offsets.
 func savedJobs(t *testing.T, dir, topic string) []*messagefile.Line {
 	text, err := os.ReadFile(exportPath(dir, topic))
@@ -182,28 +202,28 @@ func savedJobs(t *testing.T, dir, topic string) []*messagefile.Line {
 
 // requireSameBackups requires the same settings, users and open jobs.
 func requireSameBackups(t *testing.T, first, second string) {
-	var manifests []*manifest
+	var manifests []manifest
 	for _, dir := range []string{first, second} {
-		m, _, err := readManifest(dir)
-		require.NoError(t, err)
-		m.BeganMs = 0
-		for i := range m.Topics {
-			m.Topics[i].SHA256 = ""
+		m := readManifest(t, dir)
+		m.InstantMs = 0
+		for _, topic := range m.Topics {
+			delete(topic, "sha256")
 		}
 		manifests = append(manifests, m)
 	}
 	require.Equal(t, manifests[0], manifests[1])
 
 	for _, topic := range manifests[0].Topics {
-		restored := savedJobs(t, second, topic.Name)
-		for i, want := range savedJobs(t, first, topic.Name) {
+		name := topic["name"].(string)
+		restored := savedJobs(t, second, name)
+		for i, want := range savedJobs(t, first, name) {
 			got, now := restored[i], time.Now()
 			if wantDue := time.UnixMilli(want.DueMs); wantDue.After(now) {
 				require.WithinRange(t, time.UnixMilli(got.DueMs), wantDue, wantDue.Add(waitTimeout))
 			}
 			got.DueMs, want.DueMs = 0, 0
-			require.Equal(t, want.Outgoing(now), got.Outgoing(now), topic.Name)
-			require.Equal(t, want.DeadLetter, got.DeadLetter, topic.Name)
+			require.Equal(t, want.Outgoing(now), got.Outgoing(now), name)
+			require.Equal(t, want.DeadLetter, got.DeadLetter, name)
 		}
 	}
 }
@@ -260,13 +280,16 @@ func TestBackupThroughAKill(t *testing.T) { // MSG-09
 func smallBackup(t *testing.T, jobs int) (dir string) {
 	server, c := servedDirectly(t)
 	require.Equal(t, exitOK, narad("", "topic", "add", "jobs", server).status)
-	for batch := range slices.Chunk(numberedJobs(0, jobs, 1), importBatchMessages) {
+	for batch := range slices.Chunk(numberedJobs(0, jobs, 1), backup.BatchMessages) {
 		require.NoError(t, c.ProduceBatch(t.Context(), "jobs", batch))
 	}
 	dir = filepath.Join(t.TempDir(), "backups", "today")
 	r := narad("", "backup", dir, server)
 	require.Equal(t, exitOK, r.status, r.stderr)
-	require.Contains(t, r.stderr, "the backup lacks:")
+	require.Empty(t, r.stderr)
+	at := instantText(time.UnixMilli(readManifest(t, dir).InstantMs))
+	require.Equal(t, fmt.Sprintf("saved 1 topics, 0 users and %d messages in %s, as of %s\n", jobs, dir, at),
+		r.stdout)
 	return dir
 }
 
@@ -280,9 +303,9 @@ func TestBackupIsPrivateAndReplacesNone(t *testing.T) {
 	require.Contains(t, narad("", "backup", dir, served(t)).stderr, "is not empty")
 }
 
-// The responses to the batches are lost, so each run sends one batch that is stored already.
+// The response to each run's second batch is lost, although that is stored.
 func TestRestoreContinuesWithoutRepeats(t *testing.T) { // MSG-09
-	const jobs = 2*importBatchMessages + 1
+	const jobs = 4*backup.BatchMessages + 1
 	dir, handler := smallBackup(t, jobs), newHandler(t)
 	var answers atomic.Int64 // the batches that get their response
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -312,7 +335,15 @@ func TestRestoreContinuesWithoutRepeats(t *testing.T) { // MSG-09
 	numbers := numbersOf(t, exportedLines(t, server, "jobs"))
 	require.Len(t, numbers, jobs)
 	require.True(t, slices.IsSorted(numbers))
-	require.Contains(t, restoreOneBatch().stderr, "the cluster is not empty: it has 1 topics")
+	require.Regexp(t, "the cluster is not empty: it has 1 topics.* has finished on it",
+		restoreOneBatch().stderr)
+	require.Contains(t, narad("", "restore", "--abandon", server).stderr, "nothing was deleted")
+
+	require.Equal(t, exitOK, narad("", "topic", "rm", "jobs", "--force", server).status)
+	require.Contains(t, restoreOneBatch().stderr, `or "narad restore --abandon"`)
+	require.Equal(t, exitUsage, narad("", "restore", dir, "--abandon", server).status)
+	require.Equal(t, result{stdout: "gave the restore up, and deleted its 1 topics and 0 users\n"},
+		narad("", "restore", "--abandon", server))
 }
 
 // The jobs of a delay child wait in its parent, whose retention covers them. The child's may not.
@@ -374,11 +405,17 @@ func TestRestoreRefusesWhatIsNotWhole(t *testing.T) { // MSG-09
 	server, c := servedDirectly(t)
 	for _, damage := range []struct{ file, from, to, want string }{
 		{manifestName, "", "", "is no backup, or one that was interrupted"},
-		{manifestName, `"lacks"`, `"omissions": ["n2 is down"], "lacks"`, "incomplete: n2 is down"},
-		{manifestName, `"narad_backup": 1`, `"narad_backup": 2, "more": 1`, "it has version 2"},
+		{manifestName, `"topics"`, `"omissions": ["n2 is down"], "topics"`, "incomplete: n2 is down"},
+		{manifestName, `"narad_backup": 2`, `"narad_backup": 3, "more": 1`, "it has version 3"},
 		{manifestName, `"partitions"`, `"colour"`, `the setting "colour"`},
 		{manifestName, `"name": "jobs"`, `"name": "../jobs"`, "../jobs"},
-		{manifestName, `"name": "jobs"`, `"name": "jobs", "replicas": 3`, "has replicated topics"},
+		{manifestName, `"name": "jobs"`, `"name": "jobs", "replicas": 3`, "a single node keeps one copy"},
+		{manifestName, `"name": "jobs"`, `"name": "jobs", "owner": "ann"`, "lacks the owner"},
+		{manifestName, `"name": "jobs"`, `"name": "jobs", "link": {"parent": "x"}`, "topic jobs: "},
+		{manifestName, `"name": "jobs"`, `"name": "jobs", "schemas": [{"type": 7}]`, "topic jobs: "},
+		{manifestName, `"partitions": 3`, `"partitions": 109`, "must be between"},
+		{manifestName, `"partitions"`, `"time_zone": "Mars/Olympus", "partitions"`, "Mars/Olympus"},
+		{manifestName, `"topics"`, `"users": [{"username": "ann"}], "topics"`, "a password hash"},
 		{"jobs.jsonl", "", "", "the backup is incomplete"},
 		{"jobs.jsonl", `"payload":"1"`, `"payload":"7"`, "a message has changed"},
 		{"jobs.jsonl", "", string(otherJobs), "is not the file that this backup has written"},

@@ -141,7 +141,7 @@ var examples = map[string][]string{
 	"bench":   {"narad bench --count 100000 --batch 100 --consume"},
 	"apply":   {"narad apply -f topics.yaml --dry-run", "narad apply -f topics.yaml"},
 	"backup":  {"narad backup backups/monday"},
-	"restore": {"narad restore backups/monday"},
+	"restore": {"narad restore backups/monday", "narad restore --abandon"},
 
 	"message":             {"narad message ls jobs --state retrying", "narad message rm jobs --id reminder-17"},
 	"message ls":          {"narad message ls jobs --state retrying", "narad message ls jobs-dead --error timeout"},

@@ -8,13 +8,15 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"narad/server/backup"
 )
 
 // cleanupTimeout bounds the cleanup after an interrupt.
 const cleanupTimeout = 10 * time.Second
 
 // errInterrupted is returned by a command that was interrupted before it finished.
-var errInterrupted = errors.New("interrupted")
+var errInterrupted = backup.ErrInterrupted
 
 // untilInterrupt returns a context that is cancelled by the first SIGINT, SIGTERM or SIGHUP, so
 // that the command can clean up. A second signal kills the process.

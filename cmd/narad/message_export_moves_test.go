@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,7 +18,7 @@ import (
 	"narad/internal/testutil/testsize"
 )
 
-// exportRig is a server whose jobs move in the middle of an export.
+// exportRig is a real server, and a client of it.
 type exportRig struct {
 	*processes
 	api *client.Client
@@ -61,52 +60,15 @@ func (r exportRig) move(verb, from, to string) {
 	r.awaitOpen(from, 0)
 }
 
-// awaitRemoval waits until a topic stores no message at all.
-func (r exportRig) awaitRemoval(topic string) {
-	r.t.Helper()
-	r.until(func() error {
-		t, err := r.api.Topic(r.t.Context(), topic)
-		return unless(err == nil && reportOf(t).Messages == 0, t)
-	})
-}
-
-// beforeList is what happens before the export asks for a list of a topic.
-type beforeList struct {
-	topic string
-	do    func()
-}
-
-// export runs "message export", and takes each of the steps in turn when its list is asked for.
-func (r exportRig) export(steps []beforeList, args ...string) result {
-	r.t.Helper()
-	left := make(chan beforeList, len(steps))
-	for _, step := range steps {
-		left <- step
-	}
-	proxy := beforeEachRequest(r.t, r.Nodes[0].URL(), func(req *http.Request) {
-		if next := len(steps) - len(left); next < len(steps) {
-			isList := req.URL.Path == "/v1/topics/"+steps[next].topic+"/messages"
-			if isList && req.URL.Query().Has("complete") {
-				(<-left).do()
-			}
-		}
-	})
-	result := narad("", slices.Concat([]string{"message", "export", "-s", proxy}, args)...)
-	require.Empty(r.t, left, "the export has ended before the last step: %s", result.stderr)
-	return result
-}
-
-// requireJobIsExported exports the topics, and looks for the job 7.
-func (r exportRig) requireJobIsExported(steps []beforeList, topics ...string) {
-	r.t.Helper()
-	require.Contains(r.t, r.exportedNumbers(steps, topics...), 7)
+func (r exportRig) export(args ...string) result {
+	return narad("", slices.Concat([]string{"message", "export", r.server()}, args)...)
 }
 
 // exportedNumbers exports the topics to a directory, and returns the numbered jobs in its files.
-func (r exportRig) exportedNumbers(steps []beforeList, topics ...string) (numbers []int) {
+func (r exportRig) exportedNumbers(topics ...string) (numbers []int) {
 	r.t.Helper()
 	dir := r.t.TempDir()
-	result := r.export(steps, append(topics, "-o", dir)...)
+	result := r.export(append(topics, "-o", dir)...)
 	require.Equal(r.t, exitOK, result.status, result.stderr)
 	for _, topic := range topics {
 		text, err := os.ReadFile(filepath.Join(dir, topic+".jsonl"))
@@ -114,52 +76,6 @@ func (r exportRig) exportedNumbers(steps []beforeList, topics ...string) (number
 		numbers = append(numbers, numbersOf(r.t, linesOf(r.t, string(text)))...)
 	}
 	return numbers
-}
-
-func TestExportHasAJobThatMoves(t *testing.T) { // MSG-07
-	for _, kind := range []string{"--tracked", "--ordered"} {
-		// The job is a dead letter when each export begins.
-		start := func(t *testing.T) (_ exportRig, die, redrive func()) {
-			r := newExportRig(t, "topic add orders --max-deliveries=1 --dead-letter=dead "+kind,
-				"pub orders 7 --key=k")
-			die = func() { r.move("dead-letter", "orders", "dead") }
-			die()
-			return r, die, func() { r.move("redrive", "dead", "orders") }
-		}
-		t.Run(kind+" redriven after its source is listed", func(t *testing.T) {
-			r, _, redrive := start(t)
-			steps := []beforeList{{"orders", func() {}}, {"dead", redrive}}
-			r.requireJobIsExported(steps, "orders", "dead")
-		})
-		t.Run(kind+" redriven before the dead letters are listed", func(t *testing.T) {
-			r, _, redrive := start(t)
-			r.requireJobIsExported([]beforeList{{"dead", redrive}}, "dead", "orders")
-		})
-		t.Run(kind+" leaves each topic before it is listed", func(t *testing.T) {
-			r, die, redrive := start(t)
-			steps := []beforeList{{"dead", redrive}, {"orders", die}, {"dead", redrive}}
-			r.requireJobIsExported(steps, "orders", "dead")
-		})
-	}
-}
-
-// The topic in the middle of a chain is both a source and a dead-letter topic, which two share.
-func TestExportHasAJobThatMovesAlongAChain(t *testing.T) { // MSG-07
-	r := newExportRig(t, "topic add retry --max-deliveries=1 --dead-letter=dead",
-		"topic add orders --max-deliveries=1 --dead-letter=retry",
-		"topic add mail --max-deliveries=1 --dead-letter=retry", "pub retry 7")
-	die := func() { r.move("dead-letter", "retry", "dead") }
-	redrive := func() { r.move("redrive", "dead", "retry") }
-	steps := []beforeList{{"retry", die}, {"dead", redrive}, {"retry", die}, {"dead", redrive}}
-	r.requireJobIsExported(steps, "mail", "retry", "orders", "dead")
-}
-
-func TestExportHasAJobThatLeavesAFormerDeadLetterTopic(t *testing.T) { // MSG-07
-	r := newExportRig(t, "topic add orders --max-deliveries=1 --dead-letter=dead", "pub orders 7")
-	r.move("dead-letter", "orders", "dead")
-	r.run("topic edit orders --max-deliveries=0 --dead-letter=")
-	redrive := func() { r.move("redrive", "dead", "orders") }
-	r.requireJobIsExported([]beforeList{{"dead", redrive}}, "orders", "dead")
 }
 
 // A replica applies a dead letter a moment after its source has finished the job. No proxy can hold
@@ -189,32 +105,9 @@ func TestExportHasTheDyingJobsOfAReplicatedTopic(t *testing.T) { // MSG-07
 		})
 	})
 	for failed.Load() < jobs {
-		exported := r.exportedNumbers(nil, "orders", "dead")
+		exported := r.exportedNumbers("orders", "dead")
 		slices.Sort(exported)
 		require.Equal(t, jobs, len(slices.Compact(exported)))
-	}
-}
-
-func TestExportFailsIfAMovedJobIsGone(t *testing.T) { // MSG-07
-	for cause, remove := range map[string]func(exportRig){
-		"--delete-acked may have removed": func(r exportRig) {
-			r.run("topic edit dead --delete-acked")
-			r.awaitRemoval("dead")
-		},
-		"was purged": func(r exportRig) { r.run("topic purge dead --force") },
-	} {
-		t.Run(cause, func(t *testing.T) {
-			r := newExportRig(t, "topic add orders --max-deliveries=1 --dead-letter=dead",
-				"pub orders 7")
-			dir := t.TempDir()
-			result := r.export([]beforeList{
-				{"orders", func() { r.move("dead-letter", "orders", "dead") }},
-				{"dead", func() { r.move("redrive", "dead", "orders"); remove(r) }},
-			}, "orders", "dead", "-o", dir)
-			require.Equal(t, exitFailed, result.status)
-			require.Contains(t, result.stderr, cause)
-			require.NoFileExists(t, filepath.Join(dir, "orders.jsonl"))
-		})
 	}
 }
 
@@ -225,7 +118,7 @@ func TestOrderedDelayChildIsExportedAndRestored(t *testing.T) { // MSG-07
 	require.NoError(t, r.api.ProduceBatch(t.Context(), "orders", numberedJobs(3, 6, 1)))
 	r.run("message rm orders --all --yes")
 
-	export := r.export(nil, "reminders")
+	export := r.export("reminders")
 	require.Equal(t, exitOK, export.status, export.stderr)
 	r.run("topic purge reminders --force", "topic purge orders --force --abandon")
 	imported := narad(export.stdout, "message", "import", "reminders", r.server())
@@ -233,18 +126,6 @@ func TestOrderedDelayChildIsExportedAndRestored(t *testing.T) { // MSG-07
 	restored := exportedLines(t, r.server(), "reminders")
 	require.Equal(t, []int{0, 1, 2, 3, 4, 5}, numbersOf(t, restored))
 	require.NotZero(t, restored[3].DueMs)
-}
-
-// The job arrives after the child was listed. It is then copied, and removed from the parent.
-func TestExportOfOrderedDelayChildFailsIfAJobIsGone(t *testing.T) { // MSG-07
-	r := newExportRig(t, "topic add orders --delete-acked",
-		"topic add reminders --ordered --parent orders --delay 1s")
-	result := r.export([]beforeList{{"orders", func() {
-		r.run("pub orders 7 --key=k", "sub orders --count=1")
-		r.awaitRemoval("orders")
-	}}}, "reminders")
-	require.Equal(t, exitFailed, result.status)
-	require.Contains(t, result.stderr, "orders: jobs have moved during the export")
 }
 
 func TestFilterAppliesToPendingJobs(t *testing.T) { // MSG-07
@@ -256,12 +137,12 @@ func TestFilterAppliesToPendingJobs(t *testing.T) { // MSG-07
 			"--key=a": {1}, "--id=two": {2}, "--state=delayed": {1, 2},
 			"--state=ready": nil, "--source=mail": nil, "--error=timeout": nil,
 		} {
-			result := r.export(nil, "reminders", filter)
+			result := r.export("reminders", filter)
 			require.Equal(t, exitOK, result.status, result.stderr)
 			got := numbersOf(t, linesOf(t, result.stdout))
 			require.ElementsMatch(t, want, got, "%s %s", kind, filter)
 		}
-		refused := r.export(nil, "reminders", "--partition=0")
+		refused := r.export("reminders", "--partition=0")
 		require.Contains(t, refused.stderr, "without --partition")
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"narad/internal/record"
 	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
+	"narad/server/backup"
 	"narad/server/backup/messagefile"
 )
 
@@ -144,7 +145,7 @@ func TestImportContinuesAfterEachBatch(t *testing.T) { // MSG-08
 	require.Equal(t, exitOK, narad("", "topic", "add", "jobs", server).status)
 	var file strings.Builder
 	var want []int
-	for i := range 2*importBatchMessages + 1 {
+	for i := range 2*backup.BatchMessages + 1 {
 		fmt.Fprintf(&file, "{\"key\":\"k\",\"payload\":%d}\n", i)
 		want = append(want, i)
 	}

@@ -131,17 +131,6 @@ func TestBackupCutsAllChildrenAtOnePoint(t *testing.T) { // MSG-09
 	}
 }
 
-// The job leaves its dead-letter topic for a parent, whose file is cut.
-func TestExportHasAJobThatIsRedrivenToAParent(t *testing.T) { // MSG-07
-	for _, when := range []string{"dead", "orders"} {
-		r := newExportRig(t, "topic add jobs --max-deliveries=1 --dead-letter=dead", "pub jobs 7",
-			"topic add orders", "topic add mail --parent orders")
-		r.move("dead-letter", "jobs", "dead")
-		redrive := func() { r.run("redrive dead --to orders") }
-		r.requireJobIsExported([]beforeList{{when, redrive}}, "jobs", "dead", "orders", "mail")
-	}
-}
-
 func TestProducesAreRefusedUntilTheRestoreEnds(t *testing.T) { // MSG-09
 	dir := smallBackup(t, 2)
 	var interrupt sync.Once
@@ -160,7 +149,11 @@ func TestProducesAreRefusedUntilTheRestoreEnds(t *testing.T) { // MSG-09
 	err = c.ProduceBatch(t.Context(), "jobs", late)
 	require.ErrorIs(t, err, client.ErrUnavailable)
 	require.ErrorContains(t, err, `run "narad restore" again`)
-	require.Contains(t, narad("", "cluster", "status", server).stdout, `run "narad restore" again`)
+	require.ErrorContains(t, err, `"narad restore --abandon"`)
+	_, err = c.Consume(t.Context(), "jobs", client.ConsumeOptions{})
+	require.ErrorIs(t, err, client.ErrUnavailable)
+	require.Regexp(t, `run "narad restore" again, .* "narad restore --abandon"`,
+		narad("", "cluster", "status", server).stdout)
 
 	require.Equal(t, exitOK, narad("", "restore", dir, server).status)
 	require.Contains(t, narad("", "cluster", "status", server).stdout, "The cluster is healthy.")
@@ -173,11 +166,9 @@ func TestFindSaysThatATopicWasRestored(t *testing.T) { // MSG-09
 		"topic add retry", "topic add plain --plain")
 	dir := t.TempDir()
 	old.run("backup " + dir)
-	m, _, err := readManifest(dir)
-	require.NoError(t, err)
 	fresh := newExportRig(t, "restore "+dir, "topic edit mail --dead-letter=retry")
 
-	began := time.UnixMilli(m.BeganMs).UTC().Format(time.RFC3339)
+	began := time.UnixMilli(readManifest(t, dir).InstantMs).UTC().Format(time.RFC3339)
 	for _, topic := range []string{"mail", "retry", "plain"} {
 		r := narad("", "message", "find", topic, "--key=k", fresh.server())
 		require.Contains(t, r.stdout, "restored from a backup of "+began, topic)

@@ -8,13 +8,14 @@ import (
 	"slices"
 
 	"narad/client"
+	"narad/server/backup"
 	"narad/server/backup/messagefile"
 	"narad/server/offline/salvage"
 )
 
-// has reports whether the topic still stores this very message, as it may if the directory is a
-// former volume of the cluster. When in doubt, it reports false.
-func (t *produceTarget) has(ctx context.Context, c *client.Client, m salvage.Message) bool {
+// stillHas reports whether the topic still stores this very message, as it may if the directory is
+// a former volume of the cluster. When in doubt, it reports false.
+func stillHas(ctx context.Context, c *client.Client, t client.Topic, m salvage.Message) bool {
 	retains := func(p client.PartitionStats) bool {
 		return p.Index == int(m.Partition) && p.Oldest <= m.Offset && m.Offset < p.Next
 	}
@@ -27,7 +28,7 @@ func (t *produceTarget) has(ctx context.Context, c *client.Client, m salvage.Mes
 }
 
 // checkTarget reads all messages before any is produced, so that none stops a run halfway.
-func (s *salvager) checkTarget(ctx context.Context, t *produceTarget) error {
+func (s *salvager) checkTarget(ctx context.Context, t *backup.Target) error {
 	if t.FanoutDelayMs > 0 {
 		return fmt.Errorf("%s; run: %s", delayChildText(s.to, t.Parent), s.commandFor(s.reader.Topic, t.Parent))
 	}
@@ -35,25 +36,29 @@ func (s *salvager) checkTarget(ctx context.Context, t *produceTarget) error {
 		return fmt.Errorf("%d partitions of %s are unavailable: wait until the cluster is healthy", n, s.to)
 	}
 	topics := map[string]bool{}
-	var losses targetLosses
+	var losses backup.Losses
 	gaps := gapWarnings{salvager: s, toOrdered: t.Ordered}
 	_, err := s.read(func(m salvage.Message) error {
 		topics[m.Topic] = true
 		gaps.check(m)
-		return t.check(ctx, salvagedLine(m), &losses)
+		return t.Check(ctx, salvagedLine(m), &losses)
 	})
 	if len(topics) > 1 {
 		return fmt.Errorf("the messages come from the topics %q: choose one with --topic",
 			slices.Sorted(maps.Keys(topics)))
 	}
 	if err == nil {
-		s.noteLosses(t, losses)
+		t.NoteLosses(losses)
 	}
 	return err
 }
 
 func (s *salvager) produce(ctx context.Context) error {
-	t, err := s.openTarget(ctx, s.to, defaultOutageWait)
+	cluster, err := s.targetCluster(backup.DefaultWait)
+	if err != nil {
+		return err
+	}
+	t, err := cluster.OpenTarget(ctx, s.to)
 	if err != nil {
 		return err
 	}
@@ -75,7 +80,7 @@ func (s *salvager) produce(ctx context.Context) error {
 			if history.skip(m) {
 				return nil
 			}
-			if t.has(ctx, replays, m) {
+			if stillHas(ctx, replays, t.Topic, m) {
 				present++
 				return nil
 			}
@@ -91,10 +96,10 @@ func (s *salvager) produce(ctx context.Context) error {
 		return err
 	}
 	produced := 0
-	err = inBatches(missing, func(lines []*messagefile.Line) error {
-		if err := s.storeBatch(ctx, t, defaultOutageWait, lines, nil); err != nil {
+	err = backup.InBatches(missing, func(lines []*messagefile.Line) error {
+		if err := t.Store(ctx, lines); err != nil {
 			return fmt.Errorf("stopped after %d messages; %s: %w",
-				produced, nextRunText(history.err, len(lines)), err)
+				produced, backup.NextRunText(history.err, len(lines)), err)
 		}
 		history.commit()
 		produced += len(lines)

@@ -23,6 +23,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/internal/testutil/testsize"
+	"narad/server/backup"
 	"narad/server/backup/messagefile"
 )
 
@@ -277,7 +278,7 @@ func TestSalvageChecksEveryMessageFirst(t *testing.T) {
 func TestSalvageContinuesAnEarlierRun(t *testing.T) {
 	v := volume{t, t.TempDir()}
 	var log []byte
-	for offset := range int64(importBatchMessages + 7) {
+	for offset := range int64(backup.BatchMessages + 7) {
 		log = append(log, logFrame(offset, "job")...)
 	}
 	v.write(jobsLog, log)

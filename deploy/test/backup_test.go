@@ -87,7 +87,8 @@ func TestExportRecipes(t *testing.T) {
 	require.NoError(t, n.sh("narad topic pause orders"))
 	require.NoError(t, old.nodes[2].Kill())
 	require.ErrorContains(t, n.sh(strings.ReplaceAll(impatient("Back up a running cluster"), "backups/", "failed/")),
-		"is incomplete")
+		"nothing was saved")
+	require.NoDirExists(t, n.root+"/failed")
 	require.ErrorContains(t, n.sh(impatient("Go from one copy to three")), "the export is incomplete")
 	require.ErrorContains(t, n.sh(moveBacklog+impatient("Move the backlog")), "the export is incomplete")
 	old.start(old.nodes[2])

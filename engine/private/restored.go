@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 
+	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/record"
 )
@@ -13,9 +14,9 @@ type Restored struct {
 	DeadLetter *record.DeadLetter // nil unless it is a dead letter; a plain topic ignores it
 	NoCopies   bool               // the topic's children have had it already, and must skip it
 	SentMs     int64              // when it was first produced, or 0 for now
-	// Accepted is set if the topic has accepted it before the backup, so that no size limit may
-	// refuse it. It is the same for a whole batch.
-	Accepted bool
+	// TopicID is set if it returns to its topic in a restore, as all of its batch then do. That
+	// has accepted it before, so no size limit refuses it.
+	TopicID base.Incarnation
 
 	// Hash and Partition are the [record.Attributes.Hash] and [record.Dedup.Partition] that it had,
 	// if it was idempotent.

@@ -9,7 +9,7 @@ type Marks struct {
 	Unconsumed bool `json:"unconsumed,omitempty"`
 	Spare      bool `json:"spare,omitempty"`
 
-	// BackupMs is when the backup began from which the topic was restored, or 0.
+	// BackupMs is the time of the backup from which the topic was restored, or 0.
 	BackupMs int64 `json:"backup_ms,omitempty"`
 }
 

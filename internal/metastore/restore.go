@@ -1,12 +1,22 @@
 package metastore
 
 // RestoreLog is the topic in which a restore keeps its progress. While it exists, the cluster
-// accepts only the messages of the backup, because a new one would overtake the older ones of its
-// key, in its topic or in a child, and would not be checked against the schemas, which come last.
+// accepts only the messages of the backup, delivers none, and runs no schedule. A new message would
+// overtake the older ones of its key, and a worker could not hand its jobs on. The restore also
+// relies on being the only one to store any.
 const RestoreLog = "narad-restore-in-progress"
 
 // IsRestoring reports whether a restore from a backup has begun and not finished.
 func (s *State) IsRestoring() bool {
 	_, found := s.Topic(RestoreLog)
 	return found
+}
+
+// RestoreRuns plans a change after which a topic's schedule goes on with the first occurrence after
+// a time, as if the cluster had been down since. last is the latest that has run, or 0. Both are in
+// Unix seconds.
+func RestoreRuns(topic string, after, last int64) Plan {
+	return EditRuns([]RunsEdit{{topic, func(t *Topic, r *Runs) {
+		*r = Runs{ScheduledAt: t.ScheduledAt, Start: after, Through: last, Last: last}
+	}}})
 }

@@ -59,9 +59,6 @@ func (c *Call) AdmitProduce(topic string, size int64) error {
 	return nil
 }
 
-var errRestoring = Errorf(CodeUnavailable, "the cluster accepts no new messages until its restore "+
-	`has finished; if that was interrupted, run "narad restore" again`)
-
 // AdmitRestore is [Call.AdmitProduce] for a batch that returns from a backup. Its messages may go
 // straight into a delay child, name any sender, claim to have failed in any topic, and be kept from
 // the topic's children. Consumers and redrives trust all that, so it needs an admin.
@@ -396,7 +393,11 @@ func (c *Call) prepareBatch() error {
 	for i := range messages {
 		m := &messages[i]
 		m.Incarnation = t.ID
-		if err := c.checkSchema(t.Name, m.Payload); err != nil {
+		isAccepted, err := c.b.isAccepted(m, &t)
+		if err == nil && !isAccepted {
+			err = c.checkSchema(t.Name, m.Payload)
+		}
+		if err != nil {
 			return AtMessage(i, err)
 		}
 		if m.Partition.Index() >= t.Partitions {

@@ -100,7 +100,8 @@ NONE < sim/systemtest # it has only tests, so no binary links the simulator thro
 client < cmd/narad/worker # it has no lease logic of its own
 client < cmd/internal/login # both programs that reach a server take the same settings
 client < server/backup/messagefile # a file holds what any client can list and produce
-cmd/internal/login, server/backup/messagefile, cmd/narad/worker, server/offline/repair, server/daemon, server/declare/flagtext, internal/version < cmd/narad # the shipped binary contains no simulator
+server/backup/messagefile, server/broker, server/declare/terms < server/backup # it is a client, which shares only rules with the server
+cmd/internal/login, server/backup, cmd/narad/worker, server/offline/repair, server/daemon, server/declare/flagtext, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them
@@ -166,6 +167,7 @@ internal/rawsock # reads and writes sockets
 cluster/remote/https, cluster/transport/tcp # sockets to other clusters and nodes
 cmd # flags, signals, sockets
 server/config, server/daemon # the process: its environment, files, signals and listeners
+server/backup # its files are those that users name, on any machine
 server/offline/inspect # its reports name real paths
 server/offline/repair # it works from those reports
 server/observe/metrics, server/observe/console, server/observe/tracing # serve pages, measure the disk, send traces

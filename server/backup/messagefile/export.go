@@ -1,14 +1,11 @@
 package messagefile
 
 import (
-	"bufio"
 	"crypto/sha256"
 	"encoding/hex"
 	"hash"
 	"io"
 	"time"
-
-	"github.com/go-json-experiment/json"
 )
 
 // version is that of the format of an export. A reader refuses any other.
@@ -55,16 +52,15 @@ func (t *tally) trailer() trailer {
 	return trailer{Messages: t.messages, SHA256: hex.EncodeToString(t.sum.Sum(nil))}
 }
 
-// Writer writes an export. It buffers, so only [Writer.End] shows that all was written. It is not
-// safe for concurrent use.
+// Writer writes an export. It does not buffer, and is not safe for concurrent use.
 type Writer struct {
-	out   *bufio.Writer
+	out   io.Writer
 	tally *tally
 }
 
 // NewWriter begins the export of a topic.
 func NewWriter(out io.Writer, topic string, began time.Time) (*Writer, error) {
-	w := &Writer{out: bufio.NewWriterSize(out, 256<<10), tally: newTally()}
+	w := &Writer{out: out, tally: newTally()}
 	return w, w.writeFraming(framing{Header: &header{version, topic, began.UnixMilli()}})
 }
 
@@ -73,6 +69,12 @@ func (w *Writer) Add(encoded []byte) error {
 	w.tally.add(encoded[:len(encoded)-1])
 	_, err := w.out.Write(encoded)
 	return err
+}
+
+// Clone returns a writer that goes on from w's last line, for an output that is cut back to there.
+func (w *Writer) Clone() *Writer {
+	sum, _ := w.tally.sum.(hash.Cloner).Clone() // that of SHA-256 cannot fail
+	return &Writer{out: w.out, tally: &tally{w.tally.messages, sum}}
 }
 
 // Messages returns how many messages have been added.
@@ -88,12 +90,4 @@ func (w *Writer) End(omissions []string) error {
 	return w.writeFraming(framing{Trailer: &end})
 }
 
-func (w *Writer) writeFraming(f framing) error {
-	if err := json.MarshalWrite(w.out, f); err != nil {
-		return err
-	}
-	if err := w.out.WriteByte('\n'); err != nil {
-		return err
-	}
-	return w.out.Flush()
-}
+func (w *Writer) writeFraming(f framing) error { return write(w.out, f) }

@@ -25,3 +25,9 @@ func (c *Call) Hold(id string, topics []string, all bool) error {
 	c.b.queue.Hold(h)
 	return nil
 }
+
+// CatchUp waits until the call's reads reflect every change that has been confirmed to any client.
+func (c *Call) CatchUp() error {
+	c.client.Detach()
+	return c.b.catchUp()
+}

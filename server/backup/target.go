@@ -1,27 +1,24 @@
-package main
+package backup
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"narad/client"
-	"narad/cmd/internal/login"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/server/backup/messagefile"
 	"narad/server/broker/schema"
 )
 
-// produceTarget is the topic to which an import, a restore or a salvage produces. They check all
-// their messages first.
-type produceTarget struct {
+// Target is the topic to which an import, a restore or a salvage produces. They check all their
+// messages first. It is not safe for concurrent use.
+type Target struct {
 	client.Topic
-	client   *client.Client
+	cluster  *Cluster
 	children []client.Topic // those that the user may read
 	checker  *schema.Checker
 	isAdmin  bool // the user may send [client.Restored] messages
@@ -29,29 +26,17 @@ type produceTarget struct {
 	copiesAll bool
 }
 
-// targetClient returns a client that makes no retries; see storeBatch.
-func (a *app) targetClient() (*client.Client, error) {
-	l, err := a.login()
-	if err != nil {
+// OpenTarget describes a topic.
+func (c *Cluster) OpenTarget(ctx context.Context, name string) (*Target, error) {
+	if err := c.learn(ctx); err != nil {
 		return nil, err
 	}
-	return a.clientWithAttempts(l, 1)
-}
-
-// openTarget describes a topic, and waits out an outage for up to wait.
-func (a *app) openTarget(
-	ctx context.Context, name string, wait time.Duration,
-) (*produceTarget, error) {
-	c, err := a.targetClient()
-	if err != nil {
-		return nil, err
-	}
-	t := &produceTarget{client: c, checker: schema.NewChecker(schema.CheckerOptions{})}
-	err = a.retryOutage(ctx, wait, func() (err error) {
-		if t.Topic, err = describeFully(ctx, c, name); err != nil {
+	t := &Target{cluster: c, checker: schema.NewChecker(schema.CheckerOptions{})}
+	err := c.retry(ctx, func() (err error) {
+		if t.Topic, err = describeFully(ctx, c.Client, name); err != nil {
 			return err
 		}
-		_, err = c.Users(ctx) // only an admin may
+		_, err = c.Client.Users(ctx) // only an admin may
 		if t.isAdmin = err == nil; errors.Is(err, client.ErrForbidden) {
 			return nil
 		}
@@ -64,11 +49,15 @@ func (a *app) openTarget(
 		return nil, err
 	}
 	for _, name := range t.Children {
-		if child, err := c.Topic(ctx, name); err == nil {
+		if child, err := c.Client.Topic(ctx, name); err == nil {
 			t.children = append(t.children, child)
 		}
 	}
 	return t, nil
+}
+
+func isAvailable(t client.Topic) bool {
+	return !slices.ContainsFunc(t.PartitionStats, func(p client.PartitionStats) bool { return p.Status != "ok" })
 }
 
 // describeFully returns a topic, after waiting briefly for the statistics of all its partitions. A
@@ -76,15 +65,15 @@ func (a *app) openTarget(
 func describeFully(ctx context.Context, c *client.Client, name string) (client.Topic, error) {
 	for deadline := time.Now().Add(3 * time.Second); ; time.Sleep(50 * time.Millisecond) {
 		t, err := c.Topic(ctx, name)
-		if err != nil || reportOf(t).Unavailable == 0 || time.Now().After(deadline) {
+		if err != nil || isAvailable(t) || time.Now().After(deadline) {
 			return t, err
 		}
 	}
 }
 
 // outgoing returns the message of a line, with all that the user and the topic let it keep.
-func (t *produceTarget) outgoing(line *messagefile.Line) client.Restored {
-	m := client.Restored{Outgoing: line.Outgoing(time.Now())}
+func (t *Target) outgoing(line *messagefile.Line) client.Restored {
+	m := client.Restored{Outgoing: line.Outgoing(t.cluster.now())}
 	m.NoCopies = t.Role == "parent" && !t.copiesAll && line.WasIn(t.Name)
 	if t.isAdmin && t.Tracked && t.staysDead(line) && line.DeadLetter.Topic != "" {
 		m.DeadLetter = line.DeadLetter
@@ -96,53 +85,55 @@ func (t *produceTarget) outgoing(line *messagefile.Line) client.Restored {
 }
 
 // staysDead reports whether a line is a dead letter that is not returning to where it has failed.
-func (t *produceTarget) staysDead(line *messagefile.Line) bool {
+func (t *Target) staysDead(line *messagefile.Line) bool {
 	return line.DeadLetter != nil && line.DeadLetter.Topic != t.Name
 }
 
 // needsAdmin reports whether a produce would refuse m, or lose a part of it.
-func (t *produceTarget) needsAdmin(m client.Restored) bool {
+func (t *Target) needsAdmin(m client.Restored) bool {
 	return m.DeadLetter != nil || m.NoCopies || m.Token != "" || m.Dedup != nil ||
 		t.FanoutDelayMs > 0 || t.Ordered && (m.Delay > 0 || len(m.Key) == 0)
 }
 
 // send stores a batch, as a plain produce if that will do.
-func (t *produceTarget) send(ctx context.Context, batch []client.Restored) error {
+func (t *Target) send(ctx context.Context, batch []client.Restored) error {
 	if slices.ContainsFunc(batch, t.needsAdmin) {
-		return t.client.RestoreBatch(ctx, t.Name, batch)
+		return t.cluster.Client.RestoreBatch(ctx, t.Name, batch)
 	}
 	plain := make([]client.Outgoing, len(batch))
 	for i := range batch {
 		plain[i] = batch[i].Outgoing
 	}
-	return t.client.ProduceBatch(ctx, t.Name, plain)
+	return t.cluster.Client.ProduceBatch(ctx, t.Name, plain)
 }
 
-// targetLosses counts the messages of which a produce cannot keep everything.
-type targetLosses struct{ deadLetters, dueTimes, copies int }
+// Losses counts the messages of which a produce cannot keep everything.
+type Losses struct{ deadLetters, dueTimes, copies int }
 
-func (a *app) noteLosses(t *produceTarget, l targetLosses) {
+// NoteLosses tells the user of them.
+func (t *Target) NoteLosses(l Losses) {
 	if l.deadLetters > 0 {
-		a.note("%d messages are produced without their dead-letter details, which need an admin, "+
+		t.cluster.note("%d messages are produced without their dead-letter details, which need an admin, "+
 			"a tracked topic and the name of their source", l.deadLetters)
 	}
 	if l.dueTimes > 0 {
-		a.note("%d messages with a delay or backoff are due at once, because %s is ordered and "+
+		t.cluster.note("%d messages with a delay or backoff are due at once, because %s is ordered and "+
 			"the user is no admin", l.dueTimes, t.Name)
 	}
 	if l.copies > 0 {
-		a.note("the children of %s get no copies of the %d messages that have been in it before: "+
+		t.cluster.note("the children of %s get no copies of the %d messages that have been in it before: "+
 			"import the children's own exports, or pass --copy-to-children", t.Name, l.copies)
 	}
 }
 
-// check returns the reason for which the server would reject a message, with the remedy.
-func (t *produceTarget) check(ctx context.Context, line *messagefile.Line, losses *targetLosses) error {
+// Check returns the reason for which the server would reject a message, with the remedy. It adds
+// to losses.
+func (t *Target) Check(ctx context.Context, line *messagefile.Line, losses *Losses) error {
 	m := t.outgoing(line)
 	if t.staysDead(line) && m.DeadLetter == nil {
 		losses.deadLetters++
 	}
-	if m.Delay == 0 && line.DueMs > time.Now().UnixMilli() {
+	if m.Delay == 0 && line.DueMs > t.cluster.now().UnixMilli() {
 		losses.dueTimes++
 	}
 	if m.NoCopies {
@@ -203,17 +194,4 @@ func checkMessage(m client.Restored) error {
 		stored.Attributes = append(stored.Attributes, engine.Attribute{Name: a.Name, Type: a.Type, Value: string(a.Value)})
 	}
 	return engine.Private.CheckMessage(&stored)
-}
-
-// openInConfigDir opens or creates a private file next to the user's contexts.
-func openInConfigDir(name string) (*os.File, error) {
-	contexts, err := login.ContextsPath()
-	if err != nil {
-		return nil, err
-	}
-	dir := filepath.Dir(contexts)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
-	}
-	return os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE, 0o600)
 }
