@@ -47,6 +47,7 @@ func newAppPlan(seed uint64, routine bool) plan {
 	if rand.New(rand.NewPCG(seed, 107)).IntN(2) == 0 {
 		p.Features = append(p.Features, "outcomes") // see troubledService
 	}
+	p.drawBackups(2)
 	p.Faults = []string{routineSteps[rng.IntN(len(routineSteps))]}
 	if routine {
 		p.Features, p.Faults = append(p.Features, "routine"), append(p.Faults, "rolling-restart")

@@ -178,6 +178,7 @@ func (r *run) runApplication() {
 	ctx, stopPolls := context.WithCancel(context.Background())
 	a.producer, a.sheltered, a.exposed = a.newPod(), a.startWorkers(false), a.startWorkers(true)
 	finishAlarms := a.watchAlarms()
+	finishBackups := r.startBackups()
 	a.pollQuietQueues(ctx)
 	var callers sync.WaitGroup
 	callers.Go(actOnFilter)
@@ -205,6 +206,7 @@ func (r *run) runApplication() {
 	a.stopPod(a.exposed)
 	stopPolls()
 	a.tasks.Wait()
+	finishBackups()
 	finishAlarms()
 	a.judge()
 	r.save("jobs.txt", a.writeJobs)

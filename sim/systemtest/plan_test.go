@@ -218,9 +218,21 @@ func newPlan(seed uint64) plan {
 	if rng := rand.New(rand.NewPCG(seed, 50)); rng.IntN(3) == 0 && p.Nodes >= 3 {
 		p.addReplicas(rng)
 	}
+	p.drawBackups(3)
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 	return p
+}
+
+// drawBackups gives one plan in several backups under chains of jobs, and half of those a restore.
+func (p *plan) drawBackups(oneIn int) {
+	rng := rand.New(rand.NewPCG(p.Seed, 133))
+	if rng.IntN(oneIn) == 0 {
+		p.Features = append(p.Features, "backups")
+		if rng.IntN(2) == 0 {
+			p.Features = append(p.Features, "restores")
+		}
+	}
 }
 
 // addFreezes freezes one node at a time, for less or more than a lease. Half of the plans lose their

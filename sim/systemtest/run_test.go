@@ -111,18 +111,22 @@ type destruction struct {
 	files []file
 }
 
+func newRun(p plan, scratch, out string, load traffic.Config) *run {
+	return &run{
+		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), waivers: map[string]int{},
+		cert: newCertificate(scratch), stuckFrom: map[metastore.PartitionEpoch]time.Duration{},
+		operating: newLock(), waiting: newLock(), single: p.Nodes == 1 || p.has("grown"),
+		traffic: traffic.New(load),
+	}
+}
+
 // execute runs a plan in the current bubble, and returns the finished run.
 func execute(p plan, scratch, out string) *run {
 	load := traffic.Config{
 		RetryBackoff: 100 * time.Millisecond, Backlog: 500, Poison: 8, Large: true,
 		Batches: p.has("batches"), Bursts: p.has("bursts"), Volleys: true,
 	}
-	r := &run{
-		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), waivers: map[string]int{},
-		cert: newCertificate(scratch), stuckFrom: map[metastore.PartitionEpoch]time.Duration{},
-		operating: newLock(), waiting: newLock(), single: p.Nodes == 1 || p.has("grown"),
-		traffic: traffic.New(load),
-	}
+	r := newRun(p, scratch, out, load)
 	r.traffic.SetHeader(history.Header{Nodes: p.Nodes, CrashWindow: crashWindow, PowerLossWindow: powerLossWindow})
 	for _, t := range r.trafficTopics() {
 		r.traffic.SetTopic(t)
@@ -142,8 +146,10 @@ func execute(p plan, scratch, out string) *run {
 	case p.has("application"):
 		r.runApplication()
 	default:
-		r.injectFaults()
-		if r.await("the cluster to settle", healTimeout, r.settled) && r.awaitThreeCopies() {
+		finishBackups := r.injectFaults()
+		isSettled := r.await("the cluster to settle", healTimeout, r.settled) && r.awaitThreeCopies()
+		finishBackups()
+		if isSettled {
 			r.drain()
 			r.stopWorkers()
 			r.checkRemote()
@@ -263,11 +269,12 @@ func (r *run) create(spec client.TopicSpec) {
 	}
 }
 
-func (r *run) injectFaults() {
+func (r *run) injectFaults() (finishBackups func()) {
 	var clients, steps sync.WaitGroup
 	r.loaded = r.now()
 	r.isSetUp.Store(true)
 	r.loading.Store(true)
+	finishBackups = r.startBackups()
 	clients.Go(r.monitor)
 	r.startMetadata(&clients)
 	r.startStored(&clients)
@@ -288,6 +295,7 @@ func (r *run) injectFaults() {
 	}))
 	clients.Wait()
 	r.note("the faults are over")
+	return finishBackups
 }
 
 // drain consumes until the nodes report that nothing is left.
