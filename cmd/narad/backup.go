@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -14,7 +15,8 @@ import (
 const backupLong = `Save a running cluster in a directory: its topics with their settings, schemas, pauses and
 children, its users with their grants and passwords, and its open messages. Producers and workers go
 on meanwhile. It needs an admin, and only you can read the files. The directory must be new or
-empty, and may be the top of a volume.
+empty, and may be the top of a volume. With --keep it holds a series of backups instead: the new one
+gets a directory in it that is named after its time, and the oldest are then removed.
 
 The backup has every job that was open at one instant, which it prints. If one may be missing, the
 command exits with status 1, says why, and leaves nothing behind. See docs/operations/backup.md.`
@@ -67,32 +69,50 @@ func contentsText(s backup.Summary) string {
 
 func (a *app) backupCommand() *cobra.Command {
 	var wait time.Duration
+	var keep int
 	cmd := &cobra.Command{
 		Use:   "backup DIR",
 		Short: "Save the topics, users and open messages of a running cluster",
 		Long:  backupLong,
 		Args:  args(1, 1, "the name of a new directory"),
-		RunE: a.withClient(func(cmd *cobra.Command, c *client.Client, dirs []string) error {
+		RunE: func(cmd *cobra.Command, dirs []string) error {
+			if cmd.Flags().Changed("keep") && keep < 1 {
+				return usagef("--keep must be at least 1")
+			}
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
 			ctx, stop := untilInterrupt(cmd.Context())
 			defer stop()
-			cluster := a.clusterOf(c, wait)
-			if !isTerminal(a.stderr) { // cron mails whatever a job writes there
-				cluster.Note = nil
-			}
-			saved, err := cluster.Backup(ctx, dirs[0])
-			if err != nil {
-				return fmt.Errorf("nothing was saved: %w", err)
-			}
-			line := fmt.Sprintf("saved %s in %s, as of %s",
-				contentsText(saved), dirs[0], instantText(saved.Instant))
-			if len(saved.Lacks) > 0 {
-				line += "; it lacks " + strings.Join(saved.Lacks, "; ")
-			}
-			return a.print("%s\n", printable(line))
-		}),
+			return a.backUp(ctx, a.clusterOf(c, wait), dirs[0], keep)
+		},
 	}
+	cmd.Flags().IntVar(&keep, "keep", 0,
+		"add the backup to a series in DIR, and then remove all but this `number` of them")
 	outageWaitVar(cmd, &wait)
 	return cmd
+}
+
+// backUp takes a backup, in a series unless keep is 0.
+func (a *app) backUp(ctx context.Context, c *backup.Cluster, dir string, keep int) (err error) {
+	if !isTerminal(a.stderr) { // cron mails whatever a job writes there
+		c.Note = nil
+	}
+	var saved backup.Summary
+	if keep == 0 {
+		saved, err = c.Backup(ctx, dir)
+	} else {
+		dir, saved, err = c.BackupToSeries(ctx, dir, keep)
+	}
+	if err != nil {
+		return err
+	}
+	line := fmt.Sprintf("saved %s in %s, as of %s", contentsText(saved), dir, instantText(saved.Instant))
+	if len(saved.Lacks) > 0 {
+		line += "; it lacks " + strings.Join(saved.Lacks, "; ")
+	}
+	return a.print("%s\n", printable(line))
 }
 
 func (a *app) restoreCommand() *cobra.Command {

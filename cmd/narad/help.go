@@ -140,7 +140,7 @@ var examples = map[string][]string{
 	"redrive": {"narad redrive jobs-dead", "narad redrive jobs-dead --to jobs-v2 --max 10"},
 	"bench":   {"narad bench --count 100000 --batch 100 --consume"},
 	"apply":   {"narad apply -f topics.yaml --dry-run", "narad apply -f topics.yaml"},
-	"backup":  {"narad backup backups/monday"},
+	"backup":  {"narad backup backups/monday", "narad backup backups --keep 14"},
 	"restore": {"narad restore backups/monday", "narad restore --abandon"},
 
 	"message":             {"narad message ls jobs --state retrying", "narad message rm jobs --id reminder-17"},

@@ -131,21 +131,27 @@ func (r release) pods(t *testing.T, name string) (pods []container) {
 		for _, arg := range main.at("args").list() {
 			c.args = append(c.args, arg.String())
 		}
-		var earlier []string
-		for _, v := range main.at("env").list() {
-			value := strings.NewReplacer(earlier...).Replace(v.at("value").String())
-			if v.at("valueFrom.fieldRef.fieldPath").value == "metadata.name" {
-				value = pod
-			} else if ref := v.at("valueFrom.secretKeyRef"); ref.value != nil {
-				value = r.secret(t, ref.at("name"))[ref.at("key").String()]
-				require.True(t, value != "" || ref.at("optional").value == true, "no such secret: %v", ref)
-			}
-			earlier = append(earlier, "$("+v.at("name").String()+")", value)
-			c.env = append(c.env, v.at("name").String()+"="+value)
-		}
+		c.env = r.environment(t, main, pod)
 		pods = append(pods, c)
 	}
 	return pods
+}
+
+// environment returns the variables of a container in the pod of a name.
+func (r release) environment(t *testing.T, container object, pod string) (env []string) {
+	var earlier []string
+	for _, v := range container.at("env").list() {
+		value := strings.NewReplacer(earlier...).Replace(v.at("value").String())
+		if v.at("valueFrom.fieldRef.fieldPath").value == "metadata.name" {
+			value = pod
+		} else if ref := v.at("valueFrom.secretKeyRef"); ref.value != nil {
+			value = r.secret(t, ref.at("name"))[ref.at("key").String()]
+			require.True(t, value != "" || ref.at("optional").value == true, "no such secret: %v", ref)
+		}
+		earlier = append(earlier, "$("+v.at("name").String()+")", value)
+		env = append(env, v.at("name").String()+"="+value)
+	}
+	return env
 }
 
 func TestChartValues(t *testing.T) {

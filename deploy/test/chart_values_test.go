@@ -30,7 +30,14 @@ func inPods(shape string, pods ...string) []place {
 }
 
 func inEveryPod(shape string) []place {
-	return inPods(shape, "Pod/narad-check", "Pod/narad-offline", "Pod/narad-test")
+	pods := inPods(shape, "Pod/narad-check", "Pod/narad-offline", "Pod/narad-test")
+	return append(pods, inBackupPods(shape)...)
+}
+
+const cronJob = "CronJob/narad-backup"
+
+func inBackupPods(shape string) []place {
+	return []place{in("{spec: {jobTemplate: {spec: {template: "+shape+"}}}}", cronJob), in(shape, "Pod/narad-restore")}
 }
 
 // inEveryNode is a place in the pods that load a node's configuration.
@@ -122,6 +129,11 @@ var everyValue = map[string]struct {
 		inPods("{spec: {affinity: %s}}")},
 	"topologySpreadConstraints": {"[{topologyKey: a, maxSkew: 2}, {topologyKey: b, maxSkew: 1}]",
 		inPods("{spec: {topologySpreadConstraints: %s}}")},
+
+	"backup.claim":    {`"9"`, inBackupPods("{spec: {volumes: [{persistentVolumeClaim: {claimName: %s}}]}}")},
+	"backup.schedule": {`"0 3 * * *"`, []place{in("{spec: {schedule: %s}}", cronJob)}},
+	"backup.keep":     {"1000000", inBackupPods("{spec: {containers: [{args: [--keep=%s]}]}}")[:1]},
+	"backup.restore":  {"monday", inBackupPods("{spec: {containers: [{args: [/backups/%s]}]}}")[1:]},
 
 	"offline.node":         {"2", inOffline("{volumes: [{persistentVolumeClaim: {claimName: data-narad-%s}}]}")},
 	"offline.args":         {"[serve]", inOffline("{containers: [{args: %s}]}")},

@@ -39,7 +39,17 @@ type backup struct {
 // Backup durably saves the cluster in a directory, which must be empty if it exists. It needs an
 // admin. After an error it has left nothing behind.
 func (c *Cluster) Backup(ctx context.Context, dir string) (Summary, error) {
-	dir = filepath.Clean(dir)
+	saved, err := c.backUp(ctx, filepath.Clean(dir))
+	if _, isOmission := errors.AsType[omission](err); isOmission {
+		err = fmt.Errorf(`%w; "narad message export" writes what can be read`, err)
+	}
+	if err != nil {
+		return Summary{}, fmt.Errorf("nothing was saved: %w", err)
+	}
+	return saved, nil
+}
+
+func (c *Cluster) backUp(ctx context.Context, dir string) (Summary, error) {
 	if err := checkUnused(dir); err != nil {
 		return Summary{}, err
 	}
@@ -60,9 +70,7 @@ func (c *Cluster) Backup(ctx context.Context, dir string) (Summary, error) {
 	defer stage.remove()
 	b.newFile = func(string) (*topicFile, error) { return stage.newFile() }
 	sources, err := b.take(ctx)
-	if _, isOmission := errors.AsType[omission](err); isOmission {
-		return Summary{}, fmt.Errorf(`%w; "narad message export" writes what can be read`, err)
-	} else if err != nil {
+	if err != nil {
 		return Summary{}, err
 	}
 	if err := b.saveUsers(ctx); err != nil { // after the topics, so that their owners are among them

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -142,4 +143,30 @@ func TestRejectedLinesKeepAnUnendedLine(t *testing.T) { // MSG-13
 	defer m.Close()
 	require.NoError(t, errorOf(m.Run(t.Context())))
 	require.Len(t, linesIn(t, rejected), 2)
+}
+
+func TestSeriesKeepsItsNewestBackups(t *testing.T) { // MSG-13
+	r, dir := newRig(t, "jobs: {}"), t.TempDir()
+	const fromTheFuture, noBackup = "29990101-000000.000", "20000101-000000.000"
+	for _, name := range []string{"by-hand", fromTheFuture} {
+		require.NoError(t, os.Rename(r.backup(), filepath.Join(dir, name)))
+	}
+	require.NoError(t, os.Mkdir(filepath.Join(dir, noBackup), 0o700))
+	var taken []string
+	for range 3 {
+		path, _, err := r.cluster().BackupToSeries(t.Context(), dir, 3)
+		require.NoError(t, err)
+		taken = append(taken, filepath.Base(path))
+	}
+	r.dieAt(5, false)
+	_, _, err := r.cluster().BackupToSeries(t.Context(), dir, 1)
+	require.Error(t, err)
+	require.Equal(t, []string{taken[1], taken[2], fromTheFuture}, seriesIn(dir))
+	require.ErrorContains(t, errorOf(r.cluster().Restore(t.Context(), dir)), "it has the backups "+taken[1])
+
+	r.setIntercept(nil)
+	path, _, err := r.cluster().BackupToSeries(t.Context(), dir, 1)
+	require.NoError(t, err)
+	left := slices.DeleteFunc(entriesIn(t, dir), func(path string) bool { return strings.Contains(path, "/") })
+	require.Equal(t, []string{noBackup, filepath.Base(path), "by-hand"}, left)
 }

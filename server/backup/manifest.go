@@ -133,6 +133,10 @@ func (m *manifest) write(dir string) error {
 func readManifest(dir string) (_ *manifest, id string, _ error) {
 	path := filepath.Join(dir, manifestName)
 	text, err := os.ReadFile(path)
+	if series := seriesIn(dir); len(series) > 0 && errors.Is(err, fs.ErrNotExist) {
+		return nil, "", fmt.Errorf("choose one within %s: it has the backups %s",
+			dir, strings.Join(series, ", "))
+	}
 	if _, dirErr := os.Stat(dir); dirErr == nil && errors.Is(err, fs.ErrNotExist) {
 		return nil, "", fmt.Errorf("%s has no %s, so it is no backup, or one that was interrupted",
 			dir, manifestName)

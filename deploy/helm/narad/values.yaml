@@ -67,6 +67,13 @@ storage:
   size: 50Gi
   className: "" # the cluster's default
 
+backup:
+  # A PersistentVolumeClaim of your own. With it, a CronJob runs "narad backup" onto its volume.
+  claim: ""
+  schedule: "30 2 * * *" # in the time zone of Kubernetes' controller manager
+  keep: 14 # older backups are removed once a new one has succeeded
+  restore: "" # for templates/restore.yaml only; never set it in a release
+
 # A node sizes its buffers and caches from the memory limit.
 resources:
   requests: {cpu: "1", memory: 1Gi}

@@ -153,6 +153,53 @@ narad/topics: {{ quote . }}
     secretKeyRef: {name: {{ quote . }}, key: admin-password}
 {{- end -}}
 
+{{/* The environment with which the command line in another pod reaches the Service. */}}
+{{- define "narad.clientEnv" -}}
+- {name: NARAD_ADDR, value: "{{ include "narad.scheme" . }}://{{ include "narad.name" . }}:7942"}
+{{ include "narad.login" (include "narad.secret" .) }}
+{{- if and .Values.https.secret .Values.https.caKey }}
+- {name: NARAD_CACERT, value: /etc/narad-https/ca.crt}
+{{- end }}
+{{- end -}}
+
+{{/* Such a pod gets only the authority, and not the nodes' key. */}}
+{{- define "narad.clientVolumes" -}}
+{{- if and .Values.https.secret .Values.https.caKey -}}
+- name: https
+  secret:
+    secretName: {{ quote .Values.https.secret }}
+    items: [{key: {{ quote .Values.https.caKey }}, path: ca.crt}]
+{{- end -}}
+{{- end -}}
+
+{{- define "narad.clientMounts" -}}
+{{- if and .Values.https.secret .Values.https.caKey -}}
+- {name: https, mountPath: /etc/narad-https, readOnly: true}
+{{- end -}}
+{{- end -}}
+
+{{/* The spec of a pod that runs one command on the backups, given the root and the arguments. */}}
+{{- define "narad.backupPod" -}}
+{{- $args := index . 1 -}}
+{{- with first . -}}
+{{ include "narad.pod" . }}
+restartPolicy: Never
+containers:
+  - name: narad
+    {{- include "narad.container" . | nindent 4 }}
+    resources: {{ include "narad.toolResources" . }}
+    args: {{ toJson $args }}
+    env: {{- include "narad.clientEnv" . | nindent 6 }}
+    volumeMounts:
+      - {name: backups, mountPath: /backups}
+      {{- include "narad.clientMounts" . | nindent 6 }}
+volumes:
+  - name: backups
+    persistentVolumeClaim: {claimName: {{ required "set backup.claim" .Values.backup.claim | quote }}}
+  {{- include "narad.clientVolumes" . | nindent 2 }}
+{{- end -}}
+{{- end -}}
+
 {{/* A node's environment after NARAD_NODE_ID, given the chart's root and the name of the Secret. */}}
 {{- define "narad.env" -}}
 {{- $secret := .secret -}}

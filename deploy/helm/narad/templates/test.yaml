@@ -26,12 +26,7 @@ spec:
     - name: topics
       downwardAPI:
         items: [{path: topics.yaml, fieldRef: {fieldPath: "metadata.annotations['narad/topics']"}}]
-    {{- if and .Values.https.secret .Values.https.caKey }}
-    - name: https
-      secret:
-        secretName: {{ quote .Values.https.secret }}
-        items: [{key: {{ quote .Values.https.caKey }}, path: ca.crt}]
-    {{- end }}
+    {{- include "narad.clientVolumes" . | nindent 4 }}
 
 {{- define "narad.testStep" -}}
 {{- $step := index . 1 -}}
@@ -41,16 +36,9 @@ spec:
 name: {{ $step }}
 resources: {{ include "narad.toolResources" . }}
 args: {{ splitList " " $args | toJson }}
-env:
-  - {name: NARAD_ADDR, value: "{{ include "narad.scheme" . }}://{{ include "narad.name" . }}:7942"}
-  {{- include "narad.login" (include "narad.secret" .) | nindent 2 }}
-  {{- if and .Values.https.secret .Values.https.caKey }}
-  - {name: NARAD_CACERT, value: /etc/narad-https/ca.crt}
-  {{- end }}
+env: {{- include "narad.clientEnv" . | nindent 2 }}
 volumeMounts:
   - {name: topics, mountPath: /etc/narad, readOnly: true}
-  {{- if and .Values.https.secret .Values.https.caKey }}
-  - {name: https, mountPath: /etc/narad-https, readOnly: true}
-  {{- end }}
+  {{- include "narad.clientMounts" . | nindent 2 }}
 {{- end -}}
 {{- end -}}
