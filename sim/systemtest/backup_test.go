@@ -213,8 +213,7 @@ func (b *backups) judge(t *takenBackup) {
 			saved[j], latestStep[j.chain] = true, max(latestStep[j.chain], j.step+1)
 		}
 	}
-	// The faults that destroy messages, which the guarantees allow for.
-	loss := causeAmong(b.during(0, t.ended), "", append([]string{"forget"}, divergences...))
+	loss := b.lossBefore(t.ended)
 
 	for j, h := range b.jobs {
 		isOpen := h.accepted < t.instant && h.ackSent > t.instant
@@ -242,8 +241,15 @@ func (b *backups) judge(t *takenBackup) {
 	}
 	if loss == "" {
 		b.judgeFamily(t, saved)
+	}
+	if b.lossBefore(forever) == "" { // or else the history's offsets may be those of later logs
 		b.judgeOrder(t)
 	}
+}
+
+// lossBefore returns a fault that the guarantees allow to destroy messages, or "".
+func (b *backups) lossBefore(end time.Duration) string {
+	return causeAmong(b.during(0, end), "", append([]string{"forget"}, divergences...))
 }
 
 // firstFault returns the first fault before a time that can undo an ack or repeat a message, or "".

@@ -90,26 +90,19 @@ func (r *run) startChains() *chains {
 		jobs: map[chainJob]*chainRecord{}, deleted: map[string]time.Duration{},
 	}
 	c.ctx, c.stop = context.WithCancel(context.Background())
-	rng := r.rng(133)
-	copies := func() int {
-		if r.plan.has("replicas") {
-			return 1 + 2*rng.IntN(2)
-		}
-		return 1
-	}
 	// An ID would keep its message for the deduplication window.
 	brief := client.Retry{Tracked: true, DedupWindowMs: 1}
-	c.isFanoutOnly = rng.IntN(2) == 0
+	c.isFanoutOnly = r.rng(133).IntN(2) == 0
 	for _, spec := range []client.TopicSpec{
-		{Name: chainQueue, Partitions: 2, Replicas: copies(), DeleteAcked: true, Retry: brief},
-		{Name: chainPlain, Replicas: copies(), DeleteAcked: true},
-		{Name: chainKeyed, Partitions: 1, Replicas: copies(), Retry: client.Retry{Ordered: true}},
+		{Name: chainQueue, Partitions: 2, DeleteAcked: true, Retry: brief},
+		{Name: chainPlain, DeleteAcked: true},
+		{Name: chainKeyed, Partitions: 1, Retry: client.Retry{Ordered: true}},
 		{
-			Name: chainEvents, Partitions: 2, Replicas: copies(), DeleteAcked: true,
+			Name: chainEvents, Partitions: 2, DeleteAcked: true,
 			Retry: client.Retry{FanoutOnly: c.isFanoutOnly, DedupWindowMs: 1},
 		},
 		{Name: chainMail, Parent: chainEvents, DeleteAcked: true},
-		{Name: chainLater, Parent: chainEvents, FanoutDelayMs: 4000, Partitions: 1, Retry: brief},
+		{Name: chainLater, Parent: chainEvents, FanoutDelayMs: 4000, Partitions: 1, Replicas: 1, Retry: brief},
 		{Name: chainDead, Partitions: 1, Retry: brief},
 		{Name: chainFailing, Partitions: 1, Retry: client.Retry{MaxDeliveries: 1, DeadLetterTopic: chainDead}},
 		{Name: chainClock, Partitions: 1, Scheduling: client.Scheduling{Schedule: "* * * * *"}},
@@ -124,6 +117,14 @@ func (r *run) startChains() *chains {
 		c.workers.Go(func() { c.send(chain, 0) })
 	}
 	return c
+}
+
+// isReplicatedStation chooses the chains' replicated topics in a run that has some. The child that
+// is not delayed has as many copies as its parent.
+func (r *run) isReplicatedStation(topic string) bool {
+	drawn := []string{chainQueue, chainPlain, chainKeyed, chainEvents}
+	i := slices.Index(drawn, strings.Replace(topic, chainMail, chainEvents, 1))
+	return i >= 0 && r.rng(134).Uint64()>>i&1 == 0
 }
 
 // record calls f with the history of a job.

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/crypto/bcrypt"
+
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
@@ -29,8 +31,9 @@ func (r *run) embed(m *machine) *metastore.State {
 	// The next changes are only in the journal.
 	e = must(engine.Private.Open("data", o))
 	store, now := e.Metastore(), time.Now().UnixMilli()
+	hash := must(bcrypt.GenerateFromPassword([]byte("x"), bcrypt.MinCost))
 	for _, name := range []string{"kept", "gone"} {
-		check(store.CreateUser(metastore.User{Name: name, PasswordHash: []byte("x"), CreatedAtMs: now, UpdatedAtMs: now}))
+		check(store.CreateUser(metastore.User{Name: name, PasswordHash: hash, CreatedAtMs: now, UpdatedAtMs: now}))
 		must(e.CreateTopic(engine.TopicSpec{Name: topic + "-" + name}))
 	}
 	grants := []metastore.Grant{{Action: "consume", Patterns: []string{topic}}}

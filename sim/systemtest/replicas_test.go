@@ -63,6 +63,8 @@ func (r *run) replicated(topic string) bool {
 		return !r.plan.has("replicated-parent")
 	case topic == "replica":
 		return r.plan.Seed%2 == 0
+	case family == "chain":
+		return r.isReplicatedStation(topic)
 	case slices.Contains([]string{"unconsumed", "purged", "paused", "child"}, family):
 		return number[len(number)-1]%2 == 0
 	}
