@@ -92,8 +92,8 @@ func (r *run) newEmptyRun() *run {
 	return fresh
 }
 
-// restoreThroughTrouble runs a restore until it has finished. The first attempts are interrupted, and one may be
-// given up.
+// restoreThroughTrouble runs a restore until it has finished. The first attempts are interrupted,
+// and may be given up.
 func (r *run) restoreThroughTrouble(dir string) bool {
 	const troubled = 3
 	for attempt := 0; ; attempt++ {
