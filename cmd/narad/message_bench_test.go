@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -164,8 +163,8 @@ func measureCommand(b *testing.B, messages int, args ...string) (took time.Durat
 	}
 }
 
-// BenchmarkBackupAndRestore moves the same jobs of 1 KiB to a new node twice: by an export and an
-// import, and by a backup and a restore. They are idempotent, which costs a restore the most.
+// BenchmarkBackupAndRestore moves a million jobs of 1 KiB to a new node. They are idempotent, which
+// costs a restore the most.
 func BenchmarkBackupAndRestore(b *testing.B) {
 	total := 1_000_000
 	if testing.Short() {
@@ -184,25 +183,16 @@ func BenchmarkBackupAndRestore(b *testing.B) {
 		require.NoError(b, c.ProduceBatch(b.Context(), "jobs", batch))
 	}
 
-	seconds := func(name, server string, args ...string) float64 {
-		took, peakMB := measureCommand(b, total, append(args, "-s", server)...)
-		b.ReportMetric(took.Seconds(), name+"-s")
-		b.ReportMetric(peakMB*1e6/(1<<20), name+"-MiB")
-		return took.Seconds()
+	measure := func(command, server, dir string) {
+		took, peakMB := measureCommand(b, total, command, dir, "-s", server)
+		b.ReportMetric(took.Seconds(), command+"-s")
+		b.ReportMetric(peakMB*1e6/(1<<20), command+"-MiB")
 	}
 	for b.Loop() {
-		file, dir := filepath.Join(b.TempDir(), "jobs.jsonl"), b.TempDir()
-		importing, c := realNode(b, b.TempDir())
-		_, err := c.CreateTopic(b.Context(), spec)
-		require.NoError(b, err)
-		plain := seconds("export", old.URL(), "message", "export", "jobs", "-o", file) +
-			seconds("import", importing.URL(), "message", "import", "jobs", "-f", file)
-		require.NoError(b, errors.Join(importing.Kill(), os.Remove(file)))
-
+		dir := b.TempDir()
+		measure("backup", old.URL(), dir)
 		restoring, _ := realNode(b, b.TempDir())
-		whole := seconds("backup", old.URL(), "backup", dir) +
-			seconds("restore", restoring.URL(), "restore", dir)
-		b.ReportMetric(whole/plain, "ratio")
+		measure("restore", restoring.URL(), dir)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"sync/atomic"
@@ -15,9 +16,8 @@ import (
 )
 
 const (
-	// Passes are repeated until one is shorter than shortPass, or maxPasses have preceded a round.
+	// shortPass is how long a pass may take without being followed by another.
 	shortPass = time.Second
-	maxPasses = 3
 	// minRounds is how many rounds are tried even if they take longer than [Cluster.Wait].
 	minRounds = 5
 	// maxExtensions bounds how often a round marks and reads the ends again; see [snapshot.round].
@@ -219,15 +219,18 @@ func (s *snapshot) checkRewound(t *source, err error) error {
 	return err
 }
 
-// passes precedes a round.
+// passes precedes a round. It repeats a pass for as long as each halves the time, which a mere
+// request for each topic may prevent.
 func (s *snapshot) passes(ctx context.Context) error {
-	for range maxPasses {
+	for previous := time.Duration(math.MaxInt64); ; {
 		began := time.Now()
-		if err := s.pass(ctx, true); err != nil || time.Since(began) < shortPass {
+		err := s.pass(ctx, true)
+		took := time.Since(began)
+		if err != nil || took < shortPass || took > previous/2 {
 			return err
 		}
+		previous = took
 	}
-	return nil
 }
 
 // pass lists the open messages that have arrived since the last one. An ordered topic has only one
