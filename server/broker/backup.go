@@ -15,7 +15,7 @@ func (c *Call) Hold(id string, topics []string, all bool) error {
 	}
 	h, state := private.Hold{User: c.User(), ID: id, All: all}, c.b.state()
 	for _, name := range topics {
-		if err := c.Require(auth.Consume, name, ""); err != nil {
+		if err := c.Require(auth.Browse, name, ""); err != nil {
 			return err
 		}
 		if t, exists := state.Topic(name); exists {
