@@ -318,7 +318,7 @@ func TestNoResponseNamesAHiddenTopic(t *testing.T) {
 				y.callRoutes(user, seenTopics, discards)
 				if user == "read" {
 					require.Equal(t, before, y.contents())
-					for _, path := range []string{"messages", "messages/" + y.firstOpen("mine-source"), "jobs?id=job"} {
+					for _, path := range []string{"messages", "messages/" + y.firstOpen("mine-source"), "jobs?id=job", "consume?partition=0&offset=0"} {
 						status, response := y.call(user, "GET /v1/topics/mine-source/"+path, "")
 						require.Equal(t, http.StatusOK, status, response)
 					}
