@@ -55,7 +55,7 @@ func (n *Node) RedriveMessages(r engine.RedriveRequest, a private.NamedAction) (
 	}
 	q := &namedQueue{Node: n, topic: r.Topic, action: a, leased: map[inflight.Handle]int{}}
 	q.errs = slices.Repeat([]error{private.ErrNotReached}, len(a.Names))
-	r.Max = private.MaxNamed
+	r.Max, r.Named = private.MaxNamed, true
 	_, err := n.Engine.RedriveThrough(q, r)
 	if err != nil && len(q.leased) == 0 {
 		return nil, err

@@ -132,4 +132,7 @@ type patchInternals struct {
 type redriveInternals struct {
 	// AllowRecord replaces Allow for a caller that needs the destination's metastore record.
 	AllowRecord func(to *metastore.Topic, d *Delivery) (bool, error)
+	// Named says that the queue offers only some messages, each once, and that a requeue there
+	// leaves a message in its place.
+	Named bool
 }

@@ -158,3 +158,25 @@ func TestInvalidRedrive(t *testing.T) {
 		})
 	})
 }
+
+// A message that goes behind the others starts to wait again, which hides its age.
+func TestRefusedRedriveKeepsTheAge(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(5)
+		l.call(func(e *core) { require.NoError(t, e.ProduceBatch("dead", delayed(3, 0))) })
+		l.sleep(time.Minute)
+		result, err := l.redrive(RedriveRequest{Max: 3})
+		require.NoError(t, err)
+		require.Equal(t, RedriveResult{Refused: 3}, result)
+		l.call(func(e *core) {
+			dead, err := e.topic("dead")
+			require.NoError(t, err)
+			var overdueMs int64
+			for _, p := range dead.Partitions() {
+				overdueMs = max(overdueMs, p.View().OverdueMs)
+			}
+			require.Greater(t, overdueMs, int64(50_000))
+		})
+	})
+}
