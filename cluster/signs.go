@@ -21,6 +21,10 @@ type Signs struct {
 	// back to the last sample with an ack, or three minutes, and lack leading zeros.
 	Acked  []float32 `json:"acked,omitempty"`
 	Failed []float32 `json:"failed,omitempty"`
+	// SinceAckMs is the time since the node's last ack, or 0. SinceFailuresMs has the times since
+	// the latest failures after that, up to [FailureStreak] of them, however long ago they were.
+	SinceAckMs      int64   `json:"since_ack_ms,omitzero"`
+	SinceFailuresMs []int64 `json:"since_failures_ms,omitempty"`
 	// Limited is set if a concurrency or a rate has kept messages waiting for a quarter of the last
 	// three minutes.
 	Limited bool `json:"limited,omitzero"`
@@ -32,6 +36,9 @@ type Signs struct {
 	// Damage has the state of each partition in whose local copy a scrub has found damage.
 	Damage map[int32]private.ScrubState `json:"damage,omitempty"`
 }
+
+// FailureStreak is how many failures without an ack mark a topic. A few retries are routine.
+const FailureStreak = 10
 
 // Examine is like [Node.TopicStats] for all partitions, but also asks the members that own none.
 // They may have consumers or copies of the topic.

@@ -64,9 +64,8 @@ func (v *Verdict) add(kind Kind, severe bool, format string, args ...any) *Topic
 // Thresholds of a verdict.
 const (
 	// idleFor allows for occasional polls, and for the gaps of a worker that has slowed down.
-	idleFor = 10 * time.Second
-	// failingAfter is how many failures without an ack mark a topic. A few retries are routine.
-	failingAfter = 10
+	idleFor      = 10 * time.Second
+	failingAfter = cluster.FailureStreak
 	behindAfter  = 10 * time.Minute
 	heldAfter    = time.Minute // or the visibility timeout, if that is shorter
 	longJobAfter = time.Hour
@@ -164,6 +163,8 @@ func (j *judge) addSigns(more *cluster.Signs) {
 	s := &j.signs
 	s.SinceDeliveryMs = latest(s.SinceDeliveryMs, more.SinceDeliveryMs)
 	s.SinceConsumerMs = latest(s.SinceConsumerMs, more.SinceConsumerMs)
+	s.SinceAckMs = latest(s.SinceAckMs, more.SinceAckMs)
+	s.SinceFailuresMs = append(s.SinceFailuresMs, more.SinceFailuresMs...)
 	s.Limited = s.Limited || more.Limited
 	s.DyingMs = max(s.DyingMs, more.DyingMs)
 	s.EstimatedBytes = max(s.EstimatedBytes, more.EstimatedBytes)
@@ -352,7 +353,17 @@ func (j *judge) isFailing() bool {
 		failed += float64(failRate) * cluster.SampleStep.Seconds()
 	}
 	// A backoff can outlast the samples. But a node that sends none may have had acks.
-	return failed >= failingAfter || j.sum.Retrying >= failingAfter && !j.signsLack
+	return failed >= failingAfter || max(j.sum.Retrying, j.failureStreak()) >= failingAfter && !j.signsLack
+}
+
+// failureStreak returns how many failures have followed the last ack on any node.
+func (j *judge) failureStreak() (n int64) {
+	for _, sinceMs := range j.signs.SinceFailuresMs {
+		if j.signs.SinceAckMs == 0 || sinceMs < j.signs.SinceAckMs {
+			n++
+		}
+	}
+	return n
 }
 
 // sampleAt returns the sample that lies a number of steps before the last, or 0.

@@ -29,6 +29,7 @@ func TestVerdict(t *testing.T) {
 	}
 
 	// want has the kinds, with "!" after a severe one.
+	streak := []int64{6e5, 5.4e5, 4.8e5, 4.2e5, 3.6e5, 3e5, 2.4e5, 1.8e5, 1.2e5, 6e4}
 	for name, c := range map[string]struct {
 		settings metastore.Topic
 		Topic
@@ -58,6 +59,8 @@ func TestVerdict(t *testing.T) {
 		"an outage begins":     {Topic: Topic{Partitions: parts{{Retrying: 1}}, Signs: signs{{Acked: []float32{900, 0, 0}, Failed: []float32{3, 3}}}}, want: []Kind{Failing}},
 		"hardly any ack":       {Topic: Topic{Partitions: parts{retrying}, Signs: signs{{Acked: []float32{0.5}, Failed: []float32{50}}}}, want: []Kind{Failing}},
 		"a very long backoff":  {Topic: Topic{Partitions: parts{retrying}}, want: []Kind{Failing}},
+		"one job's backoffs":   {Topic: Topic{Partitions: parts{{Retrying: 1}}, Signs: signs{{SinceFailuresMs: streak}}}, want: []Kind{Failing}},
+		"an ack in between":    {Topic: Topic{Partitions: parts{{Retrying: 1}}, Signs: signs{{SinceFailuresMs: streak}, {SinceAckMs: 4e5}}}},
 		"an older release":     {Topic: Topic{Partitions: parts{retrying, limited}, Signs: signs{{}, nil}}},
 		"failed jobs purged":   {Topic: Topic{Partitions: parts{{}}, Signs: signs{{Failed: []float32{50}}}}},
 

@@ -38,6 +38,8 @@ func (c *Console) signsOf(v *private.TopicView, findings []private.ScrubFinding)
 type activity struct {
 	totals              metrics.TopicTraffic // at the previous sample
 	delivered, consumer time.Time            // zero if never
+	acked               time.Time            // likewise
+	failed              []time.Time          // the latest failures after that
 	dyingSince          time.Time            // zero without dying messages
 	limited             ring                 // 1 for each sample at which a limit kept messages waiting
 }
@@ -49,6 +51,14 @@ func (a *activity) sample(totals metrics.TopicTraffic, v *private.TopicView, now
 	}
 	if totals.Requests != a.totals.Requests {
 		a.consumer = now
+	}
+	if totals.Acked != a.totals.Acked {
+		a.acked, a.failed = now, nil
+	} else if totals.Failed > a.totals.Failed {
+		for range min(totals.Failed-a.totals.Failed, cluster.FailureStreak) {
+			a.failed = append(a.failed, now)
+		}
+		a.failed = a.failed[max(len(a.failed)-cluster.FailureStreak, 0):]
 	}
 
 	var limited float64
@@ -84,6 +94,10 @@ func (r *rates) addSigns(s *cluster.Signs, topic string) {
 	}
 	a := &t.activity
 	s.SinceDeliveryMs, s.SinceConsumerMs, s.DyingMs = since(a.delivered), since(a.consumer), since(a.dyingSince)
+	s.SinceAckMs = since(a.acked)
+	for _, at := range a.failed {
+		s.SinceFailuresMs = append(s.SinceFailuresMs, since(at))
+	}
 	s.Limited = a.limited.sum() > float32(a.limited.n)/4
 
 	keep := rateSamples

@@ -3,12 +3,14 @@ package console
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/cluster"
 	"narad/cluster/health"
 	"narad/engine"
 	"narad/engine/ledger"
@@ -178,4 +180,35 @@ func TestDeletionLeavesTheVerdict(t *testing.T) {
 	require.Contains(t, notes, health.TopicProblem{Kind: health.Failing, Text: "jobs are failing"})
 	r.poll()
 	require.EqualValues(t, rateStep.Milliseconds(), r.console.Signs(&r.m.Topics()[0]).SinceConsumerMs)
+}
+
+// The backoffs of a single job soon outlast the samples.
+func TestSlowFailuresMarkATopic(t *testing.T) {
+	r := newRig(t, Config{})
+	spec := engine.TopicSpec{Name: "jobs", Partitions: 1}
+	spec.Ordered = true
+	_, err := r.e.CreateTopic(spec)
+	require.NoError(t, err)
+	for range 2 {
+		require.NoError(t, r.e.Produce(engine.Message{Topic: "jobs", Key: []byte("k"), Payload: []byte("x")}))
+	}
+	isFailing := func() bool {
+		r.poll()
+		notes := askData(t, r, "topic=jobs", everything).Topic.Notes
+		return slices.ContainsFunc(notes, func(p health.TopicProblem) bool { return p.Kind == health.Failing })
+	}
+	for range cluster.FailureStreak {
+		require.False(t, isFailing())
+		require.NoError(t, r.e.Apply("jobs", r.consume("jobs", 0).Handle, private.Action{Op: private.OpNackAfter}))
+		for range time.Minute / rateStep {
+			r.sample()
+		}
+	}
+	require.True(t, isFailing())
+
+	require.NoError(t, r.e.Ack("jobs", r.consume("jobs", 0).Handle))
+	for range rateSamples + 1 {
+		r.sample()
+	}
+	require.False(t, isFailing())
 }
