@@ -105,7 +105,7 @@ func (c consoleTest) deadLetters() {
 
 	c.click("#redrive")
 	c.click("dialog [type=submit]")
-	c.shows("#toast", "Moved 4, refused 0.") // so the list has leased nothing
+	c.shows("#toast", "Redrove 4 messages.") // so the list has leased nothing
 	c.tile("Waiting", "0")
 }
 

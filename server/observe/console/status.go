@@ -182,14 +182,16 @@ type (
 		Totals   totalStatus     `json:"totals"`
 		Topics   topicsStatus    `json:"topics"`
 		Topic    *topicDetail    `json:"topic,omitempty"` // the requested topic
-		// Only admins get these.
-		Nodes []nodeStatus `json:"nodes,omitempty"`
-		Moves []moveStatus `json:"moves,omitempty"`
+		// Only admins get these. ClusterProblems counts those of Problems that are no topic's verdict.
+		ClusterProblems int          `json:"cluster_problems,omitzero"`
+		Nodes           []nodeStatus `json:"nodes,omitempty"`
+		Moves           []moveStatus `json:"moves,omitempty"`
 	}
 	totalStatus struct {
 		figures
 		Topics      int     `json:"topics"`
-		DeadLetters int64   `json:"dead_letters"` // included in Waiting
+		Troubled    int     `json:"troubled,omitzero"` // topics that have a problem
+		DeadLetters int64   `json:"dead_letters"`      // included in Waiting
 		History     history `json:"history"`
 	}
 	topicsStatus struct {
@@ -238,6 +240,7 @@ func (c *Console) summarize(view *clusterView, q statusQuery, may rights) *statu
 		s.Nodes = view.nodes(readable.topics)
 		s.Moves = view.moves
 		s.Problems = view.problems()
+		s.ClusterProblems = len(s.Problems)
 	}
 	s.Problems = append(s.Problems, topicProblems(all)...)
 	slices.SortStableFunc(s.Problems, func(a, b health.Problem) int {
@@ -261,6 +264,9 @@ func severity(p health.Problem) int {
 
 func (s *totalStatus) addTopic(t *topicStatus) {
 	s.Topics++
+	if len(t.Notes) > 0 {
+		s.Troubled++
+	}
 	s.add(t.figures)
 	s.History.add(t.History)
 	if t.TakesDeadLetters {

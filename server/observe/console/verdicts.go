@@ -79,11 +79,22 @@ func (t *topicStatus) severity() int {
 	case len(t.Notes) == 0:
 		return 0
 	case t.Notes[0].Kind == health.Unavailable:
-		return 3
+		return 4
 	case t.Notes[0].Severe:
-		return 2
+		return 3
+	case t.canWait():
+		return 1
 	}
-	return 1
+	return 2
+}
+
+// canWait reports whether a topic's only problem is messages that wait for a person, as dead
+// letters do. However many there are, they must not hide a backlog that is growing unnoticed.
+func (t *topicStatus) canWait() bool {
+	isSetAside := t.TakesDeadLetters || t.Paused
+	return isSetAside && !slices.ContainsFunc(t.Notes, func(p health.TopicProblem) bool {
+		return p.Kind != health.DeadLetters && p.Kind != health.Paused && p.Kind != health.Behind
+	})
 }
 
 // maxTopicsNamed limits how many topics the list of problems names.

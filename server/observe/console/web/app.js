@@ -1,8 +1,8 @@
 // The console. It polls status/data and renders one of three views, which the URL's fragment
 // selects: the cluster, a topic or a node.
 import { at, chart, draw, duration, last, make, number, plural, point, rate, render, request, size, span, tag, toast, verbatim } from "./ui.js";
-import { closeDialogs, forgetPeek, partitionOptions, pause, peek, purge, redrive, send } from "./messages.js";
-import { list, showOpen } from "./open.js";
+import { closeDialogs, forgetPeek, partitionOptions, pause, peek, purge, send } from "./messages.js";
+import { list, redriveAll, showOpen } from "./open.js";
 
 const everyMs = 2000;
 const staleAfterMs = 7000; // allows for the wait on an unresponsive member
@@ -139,9 +139,9 @@ function clusterView(s) {
   const t = s.totals, alive = s.nodes?.filter((n) => n.status === "alive").length;
   return {
     title: !s.nodes ? "Your topics" : s.nodes.length > 1 ? "Cluster" : "Overview",
-    problems: s.problems ?? [], topics: true,
+    problems: s.problems ?? [], troubled: t.troubled, others: s.cluster_problems ?? 0, unknown: t.unknown, topics: true,
     summary: [
-      tiles(backlogTiles(t), tile("Dead letters", number(t.dead_letters), "among the waiting", t.dead_letters ? "warn" : ""),
+      tiles(backlogTiles(t), tile("Dead letters", t.unknown && !t.dead_letters ? "–" : number(t.dead_letters), "among the waiting", t.dead_letters ? "warn" : ""),
         s.nodes && tile("Nodes", `${alive} of ${s.nodes.length}`, "alive", alive < s.nodes.length ? "bad" : "")),
       charts(flowCharts(s, t)),
     ],
@@ -231,7 +231,7 @@ function keyTable(t) {
 
 // The buttons of a topic: what each does, and what the user lacks if it is disabled.
 const actions = {
-  redrive: { run: redrive, label: "Redrive", needs: "the consume grant, and the produce grant on a source" },
+  redrive: { run: redriveAll, label: "Redrive", needs: "the consume grant, and the produce grant on a source" },
   send: { run: send, label: "Send a message", needs: "the produce grant" },
   delivery: { run: pause, label: "Pause delivery", paused: "Resume delivery", needs: "ownership of the topic, or the admin grant" },
   purge: { run: purge, label: "Purge", needs: "the purge grant, or ownership of the topic" },
@@ -261,6 +261,7 @@ function topicView(s) {
     actions: Object.entries(actions).filter(([id]) => id !== "redrive" || sources).map(([id, a]) =>
       make("button", { type: "button", id, class: id === "redrive" && "primary", disabled: !t.may[id] && "", title: !t.may[id] && "This needs " + a.needs }, (t.delivery_paused && a.paused) || a.label)),
     problems: (t.notes ?? []).map((p) => ({ ...p, text: p.text[0].toUpperCase() + p.text.slice(1) + (p.remedy ? "; " + p.remedy : "") + "." })),
+    unknown: t.unknown,
     summary: [tiles(backlogTiles(t)), charts(flowCharts(s, t))],
     details: [keyTable(t), waitingKeyTable(t), partitionTable(s, t)],
   };
@@ -272,16 +273,22 @@ function problem(s, p) {
     to && make("a", { href: href(to), "aria-label": "Open " + (p.topic ?? p.node) }, "Open"));
 }
 
+// healthOf sums up a view. Its problems name only the first few of the topics that have any.
+function healthOf({ problems, troubled = 0, others = problems.length, unknown }) {
+  const counts = [troubled && `${plural(troubled, "topic")} with warnings`, others && plural(others, troubled ? "other warning" : "warning")];
+  if (problems.some((p) => p.severe)) return state("needs attention", "bad");
+  if (troubled + others) return state(counts.filter((x) => x).join(", "), "warn");
+  return unknown ? state("not loaded yet", "") : state("healthy", "good");
+}
+
 function show() {
   const s = shown, inner = s.view.topic || s.view.node;
   const v = s.view.topic ? topicView(s) : s.view.node ? nodeView(s) : clusterView(s);
-  const health = v.problems && (v.problems.some((p) => p.severe) ? state("needs attention", "bad")
-    : v.problems.length ? state(plural(v.problems.length, "warning"), "warn") : state("healthy", "good"));
   document.title = v.title + " · Narad";
   at("about").textContent = "served by " + s.self;
   render(at("heading"),
     make("div", { class: "named" }, inner && make("span", { class: "crumb" }, link({}, s.view.topic ? "Topics" : "Cluster")),
-      make("h1", {}, v.title), make("span", { class: "data" }, v.state ?? health)),
+      make("h1", {}, v.title), make("span", { class: "data" }, v.state ?? (v.problems && healthOf(v)))),
     v.about && make("p", { class: "dim" }, v.about));
   render(at("actions"), v.actions);
   render(at("problems"), v.problems?.length && make("ul", { class: "panel" }, v.problems.map((p) => problem(s, p))));
@@ -289,7 +296,7 @@ function show() {
   render(at("details"), v.details);
   at("topics").hidden = !v.topics;
   render(at("rows"), v.topics && topicTable(s));
-  showOpen(s.topic);
+  showOpen(s.topic, !paused);
   at("messages").hidden = !s.topic;
   if (s.topic) {
     at("peek-go").disabled = !s.topic.may.peek;
@@ -323,6 +330,7 @@ async function update() {
   if (!paused && !document.hidden) timer = setTimeout(update, everyMs);
   if (s) {
     const moved = shown?.view.topic !== asked.topic || shown.view.node !== asked.node;
+    if (shown?.topic?.settings.id !== s.topic?.settings.id) forgetPeek(); // it was purged or replaced
     if (moved && shown) at("heading").focus({ preventScroll: true });
     shown = { ...s, view: asked, time: Date.now() };
     failure = "";
@@ -335,7 +343,6 @@ async function update() {
 // arrive resets what belongs to the previous view.
 function arrive() {
   scrollTo(0, 0);
-  forgetPeek();
   at("peek").reset();
   at("peek-offset").hidden = true;
 }

@@ -1,4 +1,4 @@
-// Peeking, sending, redriving and purging. All of them use the public API, which checks the grants.
+// Peeking, sending, pausing and purging. All of them use the public API, which checks the grants.
 import { at, make, number, plural, request, requestBytes, size, span, tag, verbatim, visible } from "./ui.js";
 
 const peekCount = 20;
@@ -157,6 +157,8 @@ export function dialog({ title, text, subject, fields = [], verb, danger, ready 
   const stop = new AbortController();
   let busy = false;
   (form.oninput = () => (go.disabled = busy || !ready()))();
+  // Unless there is something to type, a second Enter would confirm what the first has only asked.
+  cancel.autofocus = fields.every(([, input]) => input.type === "checkbox");
   cancel.onclick = () => box.close();
   box.onclose = () => {
     stop.abort();
@@ -198,33 +200,6 @@ export function send(topic) {
     async act() {
       await request(path(topic, "/produce"), { key: key.value, partition: partition.value }, { method: "POST", body: payload.value });
       return `Sent 1 message to ${topic.name}.`;
-    },
-  });
-}
-
-// redrive handles each partition's waiting messages once, as narad redrive does, so it ends even if
-// they are refused or fail again.
-export function redrive(topic) {
-  let moved = 0, refused = 0;
-  const counts = () => `Moved ${number(moved)}, refused ${number(refused)}.`;
-  return dialog({
-    title: `Redrive ${plural(topic.waiting, "dead letter")}`, verb: "Redrive",
-    text: "Each goes back to the topic that it failed in, and its delivery count begins anew. Fix the cause of the failures first.",
-    async act(cancelled, progress) {
-      const partitions = await partitionsOf(topic);
-      for (const p of partitions) {
-        for (let left = p.waiting_messages; left > 0 && !cancelled.aborted;) {
-          const r = await request(path(topic, "/redrive"), { partition: p.index, max: Math.min(left, 1000) }, { method: "POST" })
-            .then(JSON.parse, (err) => Promise.reject(new Error(`${counts()} Then: ${err.message}`)));
-          left = r.moved + r.refused ? left - r.moved - r.refused : 0;
-          moved += r.moved;
-          refused += r.refused;
-          progress(`Moved ${number(moved)}…`);
-        }
-      }
-      const skipped = partitions.filter((p) => p.waiting_messages === undefined).length;
-      return counts() + (refused ? " Refused messages stay here; narad redrive --help lists the causes." : "") +
-        (skipped ? ` ${plural(skipped, "partition")} unavailable; repeat this later.` : "");
     },
   });
 }

@@ -1,7 +1,7 @@
 // The list of a topic's open messages, and the actions on them.
 import { at, make, number, plural, render, request, span, tag, toast, verbatim } from "./ui.js";
 import { closeDialogs, dialog, identity, messageFields, note, path } from "./messages.js";
-import { showFates } from "./fates.js";
+import { refreshFates, showFates } from "./fates.js";
 
 const pageSize = 20;
 const maxPage = 1000;
@@ -113,11 +113,27 @@ function describeFilter() {
   return parts.length > 0 && ["Only those ", parts.map((part, i) => [i && " and ", part]), "."];
 }
 
-function clearFilter() {
-  filter = {};
-  at("open-search").reset();
+// A search is part of the page's address, as in #topic=mail&id=order-41, so that it can be reloaded
+// and shared.
+const searchFields = [...at("open-by").options].map((option) => option.value);
+const searchIn = (value) => searchFields.map((by) => [by, value(by)]).find(([, text]) => text) ?? [];
+
+// startSearch starts again with one condition, or with none, and keeps only the tab.
+function startSearch([by, text], state = filter.state ?? "") {
+  if (by) at("open-by").value = by;
+  if (at("open-text").value.trim() !== (text ?? "")) at("open-text").value = text ?? "";
+  filter = { state, ...(text && { [by]: text }) };
+  at("open-groups").replaceChildren();
   list();
 }
+
+function searchAndRemember(condition, state) {
+  const [by, text] = condition;
+  history.replaceState(null, "", "#" + new URLSearchParams({ topic: topic.name, ...(text && { [by]: text }) }));
+  startSearch(condition, state);
+}
+
+const clearFilter = () => searchAndRemember([], "");
 
 function row(m) {
   const failures = m.dead_letter?.failures ?? m.failures, body = make("div");
@@ -186,18 +202,27 @@ function showTabs() {
     make("button", { type: "button", "data-state": state, "aria-pressed": String(state === (filter.state ?? "")) }, label)));
 }
 
-// showOpen follows the topic on display, which may be none. Only another topic reloads the list, so
-// that no row moves under the pointer.
-export function showOpen(t) {
-  const changed = t?.name !== topic?.name;
+// showOpen follows the topic on display, which may be none, and the search in the page's address. A
+// topic that was purged or created again is another one. The list is not reloaded otherwise, so that
+// no row moves under the pointer, unless it is of one job whose fate has changed.
+export function showOpen(t, isLive) {
+  const address = new URLSearchParams(location.hash.slice(1)), wanted = searchIn((by) => address.get(by));
+  const changed = t?.settings.id !== topic?.settings.id;
   topic = t;
   at("open").hidden = !t;
   if (t) at("h-open").textContent = t.takes_dead_letters ? "Dead letters" : "Open messages";
-  if (!changed) return t && showTabs();
-  closeDialogs();
-  at("open-groups").replaceChildren();
-  clearFilter();
+  if (changed) {
+    closeDialogs();
+    return startSearch(wanted, "");
+  }
+  if (!t || address.get("topic") !== t.name) return;
+  if (JSON.stringify(wanted) !== JSON.stringify(searchIn((by) => filter[by]))) return startSearch(wanted, "");
+  showTabs();
+  if (isLive) refreshFates(() => filter.id && list({ state: filter.state }));
 }
+
+// redriveAll offers to redrive the dead letters that the list selects.
+export const redriveAll = () => actOnAll("redrive");
 
 // actOnAll counts what matches the filter, and then offers to act on exactly those messages.
 async function actOnAll(id) {
@@ -205,8 +230,8 @@ async function actOnAll(id) {
   const counted = await withProgress(search, Infinity);
   if (replaced.aborted) return;
   at("open-foot").replaceChildren(...foot);
-  if (counted) await act(id, search.found, search, describeFilter());
-  else toast(search.missing.join(" "));
+  if (counted && search.found.length > 0) await act(id, search.found, search, describeFilter());
+  else toast([counted && "The list has no message.", ...search.missing].filter((x) => x).join(" "));
 }
 
 // subjectOf shows which messages a question is about.
@@ -221,7 +246,7 @@ async function act(id, messages, { missing = [], stopped = [] } = {}, filtered =
   const result = await dialog({
     title: `${a.verb ?? a.label} ${messages.length === 1 ? "message " + left[0] : plural(left.length, "message")}`,
     subject: subjectOf(messages, filtered), text: [a.text, ...missing].join(" "), verb: a.label, danger: a.danger,
-    fields: topic.may.purge ? [["Even if it is leased. Its worker is not stopped.", force]] : [],
+    fields: topic.may.purge ? [["Even if it is leased. Its worker finds out when it next renews the lease.", force]] : [],
     async act(cancelled, progress) {
       const failed = new Map(), finished = new Set();
       try {
@@ -255,8 +280,7 @@ async function act(id, messages, { missing = [], stopped = [] } = {}, filtered =
 at("open-tabs").onclick = ({ target: { dataset: { state } } }) => state !== undefined && list({ state });
 at("open-search").onsubmit = (event) => {
   event.preventDefault();
-  filter = { state: filter.state ?? "" };
-  list({ [at("open-by").value]: at("open-text").value.trim() });
+  searchAndRemember([at("open-by").value, at("open-text").value.trim()]);
 };
 // Emptying the field ends its search, which would otherwise go on with nothing to show for it.
 at("open-text").oninput = () => at("open-text").value === "" && at("open-search").requestSubmit();
