@@ -56,14 +56,23 @@ func (c *Client) DeleteUser(ctx context.Context, name string) error {
 }
 
 // SetGrants replaces a user's grants.
-func (c *Client) SetGrants(ctx context.Context, name string, grants []Grant) (u User, err error) {
+func (c *Client) SetGrants(ctx context.Context, name string, grants []Grant) (User, error) {
+	return c.sendGrants(ctx, http.MethodPut, name, grants)
+}
+
+// AddGrants adds to a user's grants whatever they lack of these. Concurrent calls all take effect.
+func (c *Client) AddGrants(ctx context.Context, name string, grants []Grant) (User, error) {
+	return c.sendGrants(ctx, http.MethodPost, name, grants)
+}
+
+func (c *Client) sendGrants(ctx context.Context, method, name string, grants []Grant) (u User, err error) {
 	if grants == nil {
 		grants = []Grant{}
 	}
 	body := struct {
 		Grants []Grant `json:"grants"`
 	}{grants}
-	op := call{method: http.MethodPut, path: userPath(name, "/grants"), want: http.StatusOK}
+	op := call{method: method, path: userPath(name, "/grants"), want: http.StatusOK}
 	err = c.change(ctx, op, body, &u)
 	return u, err
 }

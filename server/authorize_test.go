@@ -123,6 +123,7 @@ func TestChangesAreGuarded(t *testing.T) {
 		}
 		check("POST /users", `{"username":"ann","password":"p"}`)
 		check("PUT /users/ann/grants", `{"grants":[]}`)
+		check("POST /users/ann/grants", `{"grants":[{"action":"produce","patterns":["a"]}]}`)
 		check("PUT /users/ann/password", `{"new_password":"q"}`)
 		check("PUT /users/ann/password", `{"new_password":"r","keep_old_password":true}`)
 		check("DELETE /users/ann/old-password", "")

@@ -710,6 +710,21 @@ paths:
           description: The user.
           content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}
         default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: addGrants
+      tags: [users]
+      summary: Add to a user's grants
+      description: >-
+        The user keeps its other grants, so concurrent requests all take effect. 403 for oneself and
+        for the root user.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Grants"}}}
+      responses:
+        "200":
+          description: The user.
+          content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/users/{user}/password:
     parameters: [{$ref: "#/components/parameters/user"}]
     put:

@@ -19,6 +19,7 @@ func (s *Server) userRoutes() []route {
 		{"GET /v1/users/{user}", s.getUser},
 		{"DELETE /v1/users/{user}", s.deleteUser},
 		{"PUT /v1/users/{user}/grants", s.putGrants},
+		{"POST /v1/users/{user}/grants", s.addGrants},
 		{"PUT /v1/users/{user}/password", s.putPassword},
 		{"DELETE /v1/users/{user}/old-password", s.dropOldPassword},
 		{"GET /v1/users/{user}/password-hashes", s.getPasswordHashes},
@@ -196,37 +197,57 @@ func (s *Server) deleteUser(x *exchange) error {
 	return x.noContent()
 }
 
-func (s *Server) putGrants(x *exchange) error {
+// grantsRequest reads and authorizes a request to change the grants of a user.
+func (x *exchange) grantsRequest() (u metastore.User, grants []metastore.Grant, _ error) {
 	if err := x.call.RequireAdmin(); err != nil {
-		return err
+		return u, nil, err
 	}
 	var req struct {
 		Grants *[]metastore.Grant `json:"grants"`
 	}
 	if err := x.decodeUserBody(&req); err != nil {
-		return err
+		return u, nil, err
 	}
 	if req.Grants == nil {
-		return errGrantsMissing
+		return u, nil, errGrantsMissing
 	}
 	if err := x.mayGrant(*req.Grants); err != nil {
-		return err
+		return u, nil, err
 	}
 	u, err := x.pathUser()
 	switch {
 	case err != nil:
-		return err
 	case u.Root:
-		return errRootGrants
+		err = errRootGrants
 	case x.isSelf():
-		return errOwnGrants
+		err = errOwnGrants
 	}
+	return u, *req.Grants, err
+}
 
+func (s *Server) putGrants(x *exchange) error {
+	u, grants, err := x.grantsRequest()
+	if err != nil {
+		return err
+	}
 	// Respond with this copy instead of reading the user again. The user may have been deleted by
 	// then, and a 404 would say that this change had no effect.
-	u.Grants = *req.Grants
+	u.Grants = grants
 	u.UpdatedAtMs = x.s.broker.Env().Time().UnixMilli()
 	if err := x.call.Store().SetGrants(u.Name, u.Grants, u.UpdatedAtMs); err != nil {
+		return err
+	}
+	x.logUserChange("user grants changed", u.Name)
+	return x.value(http.StatusOK, userBodyOf(u))
+}
+
+func (s *Server) addGrants(x *exchange) error {
+	u, grants, err := x.grantsRequest()
+	if err != nil {
+		return err
+	}
+	u, err = metastore.AddGrants(x.call.Store(), u.Name, grants, x.s.broker.Env().Time().UnixMilli())
+	if err != nil {
 		return err
 	}
 	x.logUserChange("user grants changed", u.Name)

@@ -113,18 +113,23 @@ func TestGrantsChangedJustBeforeDeletion(t *testing.T) {
 		require.NoError(t, inner.Propose(plan))
 		return inner.DeleteUser("ann")
 	})
+	const grants = `"grants":[{"action":"produce","patterns":["*"]}]`
+	require.Contains(t, changeGrantsIn(t, store, "PUT", grants), grants)
+}
+
+// changeGrantsIn has a server on store change the grants of ann, and returns its response.
+func changeGrantsIn(t *testing.T, store metastore.Store, method, grants string) string {
 	var o engine.Options
 	o.Metastore = store
 	eng, err := engine.Private.Open(t.TempDir(), o)
 	require.NoError(t, err)
 	defer eng.Close()
-	const grants = `"grants":[{"action":"produce","patterns":["*"]}]`
-	r := httptest.NewRequest("PUT", "http://localhost/v1/users/ann/grants", strings.NewReader("{"+grants+"}"))
+	r := httptest.NewRequest(method, "http://localhost/v1/users/ann/grants", strings.NewReader("{"+grants+"}"))
 	r.Header.Set("X-Narad-Client", "test")
 	w := httptest.NewRecorder()
 	newServer(cluster.NewSingleNode(eng), settings{}).ServeHTTP(w, r)
 	require.Equal(t, 200, w.Code, w.Body)
-	require.Contains(t, w.Body.String(), grants)
+	return w.Body.String()
 }
 
 // Without a leader, topic, user and schema changes get 503 and have no effect. Reads continue, as
@@ -248,4 +253,16 @@ func TestDeletingATopicLogsItsUser(t *testing.T) {
 	require.Equal(t, 201, n.do("POST", "/v1/topics", []byte(`{"name":"t"}`), as("ann"), asClient).status)
 	require.Equal(t, 204, n.do("DELETE", "/v1/topics/t", nil, as("ann")).status)
 	require.Regexp(t, `"topic deleted on request" topic=t id=\w+ user=ann`, log.String())
+}
+
+// Another grant takes effect after the request has read the user.
+func TestConcurrentGrantsAllHold(t *testing.T) {
+	inner := metastoretest.NewStore()
+	require.NoError(t, inner.CreateUser(metastore.User{Name: "ann", PasswordHash: []byte("x")}))
+	store := metastore.Intercept(inner, func(plan metastore.Plan) error {
+		require.NoError(t, inner.SetGrants("ann", []metastore.Grant{{Action: "produce", Patterns: []string{"a"}}}, 1))
+		return inner.Propose(plan)
+	})
+	got := changeGrantsIn(t, store, "POST", `"grants":[{"action":"produce","patterns":["b"]}]`)
+	require.Contains(t, got, `"grants":[{"action":"produce","patterns":["a","b"]}]`)
 }

@@ -128,7 +128,8 @@ func TestUserGrantRevokesNothingUnasked(t *testing.T) {
 	}
 	require.Equal(t, exitUsage, grant())
 	require.Zero(t, grant("--grant=consume:b,a", "--grant=purge:b"))
-	require.Contains(t, r.last(), `[{"action":"consume","patterns":["a","b"]},{"action":"purge","patterns":["b"]}]`)
+	require.Contains(t, r.last(), "POST /v1/users/u/grants")
+	require.Contains(t, r.last(), `[{"action":"consume","patterns":["b","a"]},{"action":"purge","patterns":["b"]}]`)
 	require.Zero(t, grant("--replace"))
-	require.Contains(t, r.last(), `{"grants":[]}`)
+	require.Regexp(t, `^PUT .*{"grants":\[\]}`, r.last())
 }

@@ -153,14 +153,11 @@ func (a *app) userGrantCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !replace {
-				u, err := c.User(cmd.Context(), names[0])
-				if err != nil {
-					return err
-				}
-				parsed = withGrants(u.Grants, parsed)
+			change := c.AddGrants
+			if replace {
+				change = c.SetGrants
 			}
-			u, err := c.SetGrants(cmd.Context(), names[0], parsed)
+			u, err := change(cmd.Context(), names[0], parsed)
 			if err != nil {
 				return err
 			}
@@ -170,22 +167,6 @@ func (a *app) userGrantCommand() *cobra.Command {
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, grantUsage)
 	cmd.Flags().BoolVar(&replace, "replace", false, "revoke every grant that is not listed")
 	return cmd
-}
-
-// withGrants adds to grants whatever of more they lack. It modifies grants.
-func withGrants(grants, more []client.Grant) []client.Grant {
-	for _, g := range more {
-		i := slices.IndexFunc(grants, func(old client.Grant) bool { return old.Action == g.Action })
-		if i < 0 {
-			i, grants = len(grants), append(grants, client.Grant{Action: g.Action})
-		}
-		for _, pattern := range g.Patterns {
-			if !slices.Contains(grants[i].Patterns, pattern) {
-				grants[i].Patterns = append(grants[i].Patterns, pattern)
-			}
-		}
-	}
-	return grants
 }
 
 func (a *app) userListCommand() *cobra.Command {

@@ -262,9 +262,7 @@ func (r proposer) SetPassword(name string, hash []byte, atMs int64) error {
 
 // SetGrants implements [Store].
 func (r proposer) SetGrants(name string, grants []Grant, atMs int64) error {
-	user := &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}
-	c := Change{Op: opSetGrants, User: user, Level: levelOf(grants)}
-	return annotate("set grants of user", name, r.propose(c.always))
+	return annotate("set grants of user", name, r.propose(setGrants(name, grants, atMs).always))
 }
 
 // DeleteUser implements [Store].

@@ -166,6 +166,49 @@ func ValidateGrants(grants []Grant) error {
 	return nil
 }
 
+func setGrants(name string, grants []Grant, atMs int64) Change {
+	user := &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}
+	return Change{Op: opSetGrants, User: user, Level: levelOf(grants)}
+}
+
+// AddGrants gives a user whatever it lacks of some grants, in one change, and returns the user as
+// that has left it. Its errors are those of [Store.SetGrants].
+func AddGrants(store Store, name string, more []Grant, atMs int64) (after User, _ error) {
+	err := store.Propose(func(s *State) (Change, error) {
+		u, found := s.User(name)
+		if !found {
+			return Change{}, ErrUserNotFound
+		}
+		u.Grants, u.UpdatedAtMs = withGrants(u.Grants, more), atMs
+		after = u
+		return setGrants(name, u.Grants, atMs), nil
+	})
+	return after, annotate("add grants to user", name, err)
+}
+
+// withGrants adds to grants whatever of more they lack. It modifies grants.
+func withGrants(grants, more []Grant) []Grant {
+	type permission struct{ action, pattern string }
+	has := map[permission]bool{}
+	for _, g := range grants {
+		for _, pattern := range g.Patterns {
+			has[permission{g.Action, pattern}] = true
+		}
+	}
+	for _, g := range more {
+		i := slices.IndexFunc(grants, func(old Grant) bool { return old.Action == g.Action })
+		if i < 0 {
+			i, grants = len(grants), append(grants, Grant{Action: g.Action})
+		}
+		for _, pattern := range g.Patterns {
+			if p := (permission{g.Action, pattern}); !has[p] {
+				has[p], grants[i].Patterns = true, append(grants[i].Patterns, pattern)
+			}
+		}
+	}
+	return grants
+}
+
 // levelOf returns the feature level that a change with some grants needs, or 0.
 func levelOf(grants []Grant) int {
 	if slices.ContainsFunc(grants, func(g Grant) bool { return g.Action == ActionRead }) {

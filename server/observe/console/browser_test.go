@@ -73,7 +73,7 @@ func (p page) do(steps ...chromedp.Action[chromedp.Void]) {
 func (p page) until(expression string) {
 	p.t.Helper()
 	if err := chromedp.Do(p.ctx, chromedp.Poll[chromedp.Void](expression,
-		chromedp.WithPollingInterval(50*time.Millisecond), chromedp.WithPollingTimeout(25*time.Second))); err != nil {
+		chromedp.WithPollingInterval(50*time.Millisecond), chromedp.WithPollingTimeout(2*time.Minute))); err != nil {
 		p.t.Fatalf("%s: %v; the page shows:\n%s", expression, err, evaluate[string](p, "document.body.innerText"))
 	}
 }

@@ -182,7 +182,7 @@ type (
 		Totals   totalStatus     `json:"totals"`
 		Topics   topicsStatus    `json:"topics"`
 		Topic    *topicDetail    `json:"topic,omitempty"` // the requested topic
-		// Only admins get these. ClusterProblems counts those of Problems that are no topic's verdict.
+		// Only admins get these. ClusterProblems counts the Problems that are no verdicts.
 		ClusterProblems int          `json:"cluster_problems,omitzero"`
 		Nodes           []nodeStatus `json:"nodes,omitempty"`
 		Moves           []moveStatus `json:"moves,omitempty"`
