@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -71,7 +72,7 @@ func TestJobThatMovesIsSaved(t *testing.T) { // MSG-12
 			r.handOn("z", "m")
 			r.finish("m")
 		}},
-		"to a child whose parent goes": {topics: "m: {}, a: {parent: m}, z: {}", move: func(r *rig) {
+		"to a child whose parent goes": {topics: "m: {}, a: {parent: m}, z: {}", backupOnly: true, move: func(r *rig) {
 			r.handOn("z", "m")
 			r.delete("m")
 		}},
@@ -106,7 +107,7 @@ func TestJobThatMovesIsSaved(t *testing.T) { // MSG-12
 		}},
 	} {
 		for command, save := range savers {
-			if command == "export" && (c.backupOnly || strings.Contains(name, "goes") || !testsize.AtLeast(testsize.Medium)) {
+			if command == "export" && (c.backupOnly || !testsize.AtLeast(testsize.Medium)) {
 				continue
 			}
 			t.Run(command+" "+name, func(t *testing.T) {
@@ -241,16 +242,13 @@ func TestRoundSurvivesTheRemovalOfAMessage(t *testing.T) { // MSG-12
 				t.Parallel()
 				r := newRig(t, "a: {}, z: {delete-acked: true, dedup-window: 1ms, partitions: 1, "+kind+": true}")
 				r.produce("a", "job")
+				r.backup() // waits for the job to arrive, so that the first pass lists it
 				var notes []string
-				var described, listed int
+				var enter sync.Once
+				var listed int
 				r.setIntercept(func(w http.ResponseWriter, req *http.Request) bool {
-					// It enters z after the last pass has marked that, and before a is listed again.
-					if req.URL.Path == "/v1/topics" {
-						described++
-					}
-					if last := map[bool]int{true: 2, false: 3}[name == "older node"]; described == last {
-						described = -100
-						r.handOn("a", "z")
+					if req.URL.Query().Get("limit") == "1" { // the round awaits arrivals
+						enter.Do(func() { r.handOn("a", "z") })
 					}
 					if isStoredList(req, "z") && listed == 0 {
 						listed++
