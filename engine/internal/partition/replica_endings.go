@@ -38,7 +38,9 @@ func (r *replica) applyEndings(s *appliedState, x entry.Entry) error {
 	if !ok {
 		return entry.ErrMalformed
 	}
-	s.setEndings(endings.With(ending.Range{To: s.endings.RemovedBelow(), Kind: ending.Removed}))
+	// Save them even if they are as loaded: the process that wrote the file may have died before it
+	// synced the directory.
+	s.replaceEndings(endings.With(ending.Range{To: s.endings.RemovedBelow(), Kind: ending.Removed}))
 	return nil
 }
 

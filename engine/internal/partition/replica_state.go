@@ -89,12 +89,16 @@ func (s *appliedState) setAcks(acks inflight.State) {
 	s.unsaved = true
 }
 
-// setEndings replaces the endings.
+// setEndings replaces the endings, if they differ.
 func (s *appliedState) setEndings(endings ending.Set) {
 	if endings != s.endings {
-		s.endings = endings
-		s.hasEndings, s.endingsChanged, s.unsaved = true, true, true
+		s.replaceEndings(endings)
 	}
+}
+
+func (s *appliedState) replaceEndings(endings ending.Set) {
+	s.endings = endings
+	s.hasEndings, s.endingsChanged, s.unsaved = true, true, true
 }
 
 // noteClocks has the next save write the clocks.
