@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -109,6 +110,25 @@ func TestMoveOfTrackedPartitionRefusesNoAck(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestHandoverRefusesNoNamedAction(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		leaseOne(c, 3)
+		c.Owner("a", 0).Produce("a", 0, "waiting")
+		front := c.Owner("a", 1)
+		run := private.NamedAction{Verb: private.VerbRun}
+		front.Do(func(n *node.Node) {
+			page, err := n.ListMessages(cluster.ListRequest{Topic: "a", Limit: 2, Complete: true})
+			require.NoError(t, err)
+			run.Names = []private.MessageName{page.Messages[1].Name}
+		})
+		act := func(n *node.Node) error {
+			errs, err := n.ActOnMessages("a", run)
+			return errors.Join(append(errs, err)...)
+		}
+		repeatDuring(c, front, act, func() { restartOwner(c, 0) })
+	})
 }
 
 // An SQS FIFO send asks for its originals after the produce, and the leader may change in between.

@@ -31,7 +31,7 @@ func (n *Node) ActOnMessages(topic string, a private.NamedAction) ([]error, erro
 	calling := n.env.NewGroup()
 	for _, indexes := range a.ByPartition() {
 		calling.Go("named action", func() {
-			for k, r := range n.actAt(topic, a.Only(indexes)) {
+			for k, r := range n.actAtNextOwner(topic, a.Only(indexes)) {
 				errs[indexes[k]] = r.Err
 			}
 		})
