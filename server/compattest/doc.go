@@ -8,6 +8,7 @@
 // record of their contents. Never rewrite an archive to make the test pass: users have such data.
 //
 // record_test.go defines the record, write_test.go has a build write an archive, and open_test.go
-// checks one. The check runs in virtual time and on an in-memory network (host_test.go), so it
-// depends neither on the date nor on the addresses that the archive was written with.
+// checks one. restore_test.go restores its backup. The checks run in virtual time and on an
+// in-memory network (host_test.go), so they depend neither on the date nor on the addresses that
+// the archive was written with.
 package compattest

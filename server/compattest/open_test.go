@@ -39,7 +39,8 @@ const patience = 12 * time.Minute
 // downtime is how long after it was written an archive is first opened.
 const downtime = 10 * time.Second
 
-// TestStoredData opens each archive a moment after it was written, and again a month later.
+// TestStoredData opens each archive a moment after it was written, and again a month later. It also
+// restores the archive's backup.
 func TestStoredData(t *testing.T) {
 	paths := must(filepath.Glob("testdata/*/*.tar.zst"))
 	require.NotEmpty(t, paths)
@@ -66,6 +67,11 @@ func TestStoredData(t *testing.T) {
 					require.NoError(t, os.Remove(mark))
 				}
 				serve(t, dir, rec, clockAt(rec.Written.Add(30*day)), checkDelivery)
+
+				if saved := filepath.Join(dir, backupDir); isDir(saved) {
+					restore := func(a *api, rec *record) { checkRestore(a, rec, saved) }
+					serve(t, t.TempDir(), rec, clockAt(rec.Written.Add(downtime)), restore)
+				}
 			})
 		})
 	}

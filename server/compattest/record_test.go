@@ -25,7 +25,7 @@ import (
 const (
 	recordFile = "record.json"
 	exportFile = "export.jsonl" // the topic exportedTopic, if the build could export
-	backupDir  = "backup"       // all topics but the undispatched ones' messages, if it could back up
+	backupDir  = "backup"       // from before the undispatched messages, if the build could back up
 )
 
 const exportedTopic = "tracked"
