@@ -120,7 +120,8 @@ func TestInterruptedDeletionIsNeverAnAck(t *testing.T) {
 // A disk may return a record intact that it has once returned corrupt.
 func TestSkippedRecordIsNeverAnAck(t *testing.T) {
 	ordered := engine.TopicSpec{Name: "t", Partitions: 1, Ordered: true}
-	for _, spec := range []engine.TopicSpec{one(time.Hour), ordered} {
+	fanoutOnly := engine.TopicSpec{Name: "t", Partitions: 1, FanoutOnly: true}
+	for _, spec := range []engine.TopicSpec{one(time.Hour), ordered, fanoutOnly} {
 		inWorld(t, func(l *lab) {
 			flip := func(dir vfs.Dir) error {
 				name := segment.File{}.Name()
@@ -138,7 +139,14 @@ func TestSkippedRecordIsNeverAnAck(t *testing.T) {
 			l.close()
 			l.editPartition(flip)
 			l.mustBoot()
-			require.Equal(t, []string{"b"}, l.all("t"))
+			if spec.FanoutOnly {
+				l.call(func(*core) {
+					_, err := l.first().SettleCopied(private.Copied{Below: 2, Has: func(int64) bool { return true }})
+					require.NoError(t, err)
+				})
+			} else {
+				require.Equal(t, []string{"b"}, l.all("t"))
+			}
 			l.sleep(time.Second)
 			l.m.PowerLoss()
 			l.mustBoot()

@@ -78,28 +78,32 @@ func (p *Partition) settleBatch(
 	end = min(open.horizon, max(open.mark, open.q.From)+int64(size))
 	open.horizon = end
 
-	var copied []int64
+	// Children skip a record that was redriven or restored. One that is gone or corrupt is passed as
+	// by a consumer.
+	var copied, corrupt []int64
 	for m := range open.all {
-		isCopied, err := isCopied(log, c, m.offset)
+		if !c.Has(m.offset) {
+			continue
+		}
+		rec, readErr := log.View(m.offset)
+		found, err := isDeliverable(&rec, readErr)
 		if err != nil {
 			return 0, 0, err
 		}
-		if isCopied {
+		if isCorrupt(readErr) {
+			corrupt = append(corrupt, m.offset)
+		}
+		if !found || !rec.Fields.Redriven() {
 			copied = append(copied, m.offset)
+		}
+	}
+	if len(corrupt) > 0 {
+		if err := p.doubt(corrupt); err != nil {
+			return 0, 0, err
 		}
 	}
 	busy, err = t.settle(log, copied, deadline)
 	return min(busy, end), end, err
-}
-
-// isCopied reports whether a record that all children have passed needs no more attention. Children
-// skip one that was redriven or restored. One that is gone or corrupt is passed as by a consumer.
-func isCopied(log *segment.Log, c private.Copied, offset int64) (bool, error) {
-	if !c.Has(offset) {
-		return false, nil
-	}
-	rec, found, err := viewDeliverable(log, offset)
-	return err == nil && !(found && rec.Fields.Redriven()), err
 }
 
 // settle settles the messages at some ascending offsets, wherever their entries are. It returns the
