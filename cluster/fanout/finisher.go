@@ -61,6 +61,7 @@ func (r delivered) isVoid(s *metastore.State) bool {
 // copies whose originals are not settled yet, so its range still counts. d.mu must be held.
 func (d *feed) noteLinksLocked(added, ended []*worker) {
 	t, _ := d.followed.Topic(d.at.Topic)
+	isNews := t.FanoutOnly != d.fanoutOnly || len(added)+len(ended) > 0
 	d.fanoutOnly = t.FanoutOnly
 	for _, w := range added {
 		d.finishFrom = min(d.finishFrom, w.from)
@@ -69,13 +70,15 @@ func (d *feed) noteLinksLocked(added, ended []*worker) {
 		child, _ := d.followed.Topic(w.name.Child)
 		w.childID = child.ID
 	}
-	if !d.fanoutOnly {
-		return
+	switch {
+	case !d.fanoutOnly:
+		d.ended = nil
+	case isNews:
+		for _, w := range ended {
+			d.ended = append(d.ended, w.delivered())
+		}
+		d.fanout.finisher.request(d)
 	}
-	for _, w := range ended {
-		d.ended = append(d.ended, w.delivered())
-	}
-	d.fanout.finisher.request(d)
 }
 
 // request includes a feed in the next round. It does not block.
@@ -93,6 +96,12 @@ func (n *finisher) request(d *feed) {
 	n.loop.Wake()
 }
 
+func (n *finisher) isIdle() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return len(n.due) == 0
+}
+
 func (n *finisher) takeDue() (due []*feed) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -103,15 +112,15 @@ func (n *finisher) takeDue() (due []*feed) {
 
 func (n *finisher) round() env.Instant {
 	f := n.fanout
-	if f.env.Now() < n.nextAt {
+	switch {
+	case n.isIdle():
+		return env.Forever
+	case f.env.Now() < n.nextAt:
 		return n.nextAt
 	}
 	var passes []pass
 	for _, d := range n.takeDue() {
 		passes = append(passes, d.beginPass())
-	}
-	if len(passes) == 0 {
-		return env.Forever
 	}
 	n.nextAt = f.env.Now().Add(finishEvery)
 
@@ -121,10 +130,7 @@ func (n *finisher) round() env.Instant {
 		if confirmed && !n.loop.Stopped() {
 			next, again = p.run(f.store.State())
 		}
-		p.feed.endPass(next)
-		if again {
-			n.request(p.feed)
-		}
+		p.feed.endPass(next, again)
 	}
 	return env.Forever
 }
@@ -147,11 +153,14 @@ func (d *feed) beginPass() pass {
 	return p
 }
 
-func (d *feed) endPass(next base.Offset) {
+func (d *feed) endPass(next base.Offset, again bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.finishFrom = min(d.finishFrom, next)
 	d.ended = slices.DeleteFunc(d.ended, func(r delivered) bool { return r.below <= next })
+	if again && d.fanoutOnly {
+		d.fanout.finisher.request(d)
+	}
 }
 
 // run settles what the children have. It returns where the next pass begins, and whether one is
@@ -162,8 +171,11 @@ func (p pass) run(state *metastore.State) (next base.Offset, again bool) {
 	isNew := func(l metastore.Link) bool {
 		return !slices.ContainsFunc(p.linked, func(r delivered) bool { return r.link.Epoch == l.Epoch })
 	}
-	if !t.FanoutOnly || !d.current(state) || slices.ContainsFunc(state.Children(t.Name), isNew) {
+	switch {
+	case !d.current(state) || slices.ContainsFunc(state.Children(t.Name), isNew):
 		return p.from, false // if there is more to do, the feed says so once it has seen this state
+	case !t.FanoutOnly:
+		return p.from, !d.loop.Stopped() // it may be on again before the feed has seen it off
 	}
 
 	all := slices.Concat(p.linked, p.ended)

@@ -29,6 +29,44 @@ func (r *rig) send(messages ...engine.Message) {
 	require.NoError(r.T, r.first.Try(func(n *node.Node) error { return n.ProduceBatch("orders", messages) }))
 }
 
+// FAN-17: a remote child has a message once its target has stored it. One that it skips stays open.
+func TestFanoutOnlyParentWaitsForTheTarget(t *testing.T) {
+	run(t, one, func(r *rig) {
+		requireOpen := func(open, stranded int64) {
+			t.Helper()
+			r.Sleep(time.Minute)
+			require.NoError(t, r.first.Try(func(n *node.Node) error {
+				stats, err := n.TopicStats("orders", 0)
+				p := stats.Partitions[0]
+				require.Equal(t, []int64{open, stranded}, []int64{p.Unsettled(), p.Stranded})
+				return err
+			}))
+		}
+		r.topic = trackedTopic
+		require.NoError(t, r.first.Try(func(n *node.Node) error {
+			_, err := n.AlterTopic("orders", engine.TopicPatch{FanoutOnly: new(true)})
+			return err
+		}))
+		r.attach(1)
+
+		r.onRecords(func(remote.Request, func() remote.Response) remote.Response {
+			return respond(400, "message 0: no")
+		})
+		r.send(engine.Message{})
+		r.awaitState(remote.RejectedRecord)
+		requireOpen(1, 0)
+		r.must(func(m *remote.Remotes) error { return m.Skip(r.tie, metastore.Skip{}) })
+		requireOpen(1, 1)
+
+		r.always(respond(503, "away"))
+		r.send(engine.Message{}, engine.Message{})
+		requireOpen(3, 1)
+		r.intercept = nil
+		requireOpen(1, 1)
+		require.Len(t, r.stored, 2)
+	})
+}
+
 // RTY-04, RTY-10: a link whose parent becomes tracked sends nothing until its target is tracked too.
 func TestLinkHaltsAtAPlainTarget(t *testing.T) {
 	run(t, one, func(r *rig) {
