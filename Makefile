@@ -70,6 +70,7 @@ sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of ot
 	$(SIM) -profile reclaim-cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 	$(SIM) -profile replicas -first $(DAY)00000 -seeds $$(( $(SEEDS) / 30 ))
 	$(SIM) -profile restore-cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
+	$(SIM) -profile fanout-only -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 	$(SIM) -profile schedules -first $(DAY)00000 -seeds $$(( $(SEEDS) / 100 + 1 ))
 
 ##@ Larger tests

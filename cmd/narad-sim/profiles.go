@@ -28,6 +28,7 @@ var profiles = []struct {
 	{workload.NamedProfile, "operators list, delete, run and redrive single messages, with one copy or three"},
 	{workload.SteadyProfile, "steady load, under which messages arrive and space is freed in time"},
 	{workload.SchedulesProfile, "cron schedules through hours of faults and a change of summer time"},
+	{workload.FanoutOnlyProfile, "a parent without workers, whose children come, go and lag"},
 	{workload.CancelProfile, "consumers that disconnect early"},
 	{workload.PinnedProfile, "consumers of one partition next to those of the whole topic"},
 	{workload.SparseProfile, "seconds between messages, so that every consumer waits"},

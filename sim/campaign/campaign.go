@@ -224,6 +224,7 @@ var sampleSeeds = map[workload.Profile]uint64{
 	workload.ReplicasProfile:       2,
 	workload.SteadyProfile:         3,
 	workload.NamedProfile:          12,
+	workload.FanoutOnlyProfile:     6,
 	workload.OrderedProfile:        16,
 	workload.OrderedClusterProfile: 3,
 	workload.GeneratedProfile:      20,

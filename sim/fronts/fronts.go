@@ -138,8 +138,13 @@ func (c *call) do(front http.Handler, method string, u *url.URL, h http.Header, 
 		Body: io.NopCloser(bytes.NewReader(body)), ContentLength: int64(len(body)),
 	}
 	c.calls[c.w.Current()] = c
+	wasFanoutOnly := c.local(c.topic).FanoutOnly
 	front.ServeHTTP(c, r.WithContext(c.ctx))
 	delete(c.calls, c.w.Current())
+	// The broker refuses such a consume by itself (FAN-17).
+	if c.consume != nil && !c.reached && (wasFanoutOnly || c.local(c.topic).FanoutOnly) {
+		c.err = engine.ErrFanoutOnly
+	}
 	if c.w.Logging() {
 		c.w.Logf("client: %s %v %.300q gets %d %.300q", c.name, u, body, c.status, c.Bytes())
 	}
@@ -196,7 +201,7 @@ var statuses = []struct {
 	{429, []error{engine.ErrTopicFull}},
 	{503, []error{engine.ErrClosed, engine.ErrDiskFull, engine.ErrUnavailable, engine.ErrNotPlaced}},
 	{421, []error{private.ErrElsewhere}},
-	{409, []error{engine.ErrTopicChanged}},
+	{409, []error{engine.ErrTopicChanged, engine.ErrFanoutOnly}},
 }
 
 // statusOf returns the native status for err, or 0 if any 5xx will do.

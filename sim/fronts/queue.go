@@ -124,12 +124,13 @@ func (q *Queue) ConsumeBatch(
 	t := q.local(r.Topic)
 	fitsSQS := t.DurableLeases && r.Successors == t.Ordered && count <= sqsBatch &&
 		!r.Partition.Pinned() && r.Wait <= sqsWait && !r.Fair
+	fitsList := !r.Partition.Pinned() && t.Name != "" && !t.FanoutOnly && (t.Tracked || r.Visibility == 0)
 	switch {
 	case fit != nil || count > engine.MaxConsumeBatch || q.direct():
 	case fitsSQS && (r.Successors || q.coin()):
 		return withoutExtras(q.receiveSQS(&t, r, count))
 	case r.Successors || r.NoIsolation:
-	case !r.Partition.Pinned() && t.Name != "" && (t.Tracked || r.Visibility == 0) && q.w.Chance(1, 3):
+	case fitsList && q.w.Chance(1, 3):
 		return withoutExtras(q.receiveAsList(r, count))
 	default:
 		return withoutExtras(q.receiveNative(r, count))

@@ -83,11 +83,14 @@ func (a answer) leases() (leases []*lease) {
 	return leases
 }
 
-// ackedFrom returns the time from which the message may have been acked, or Never.
+// ackedFrom returns the time from which the message may have been acked or handed on, or Never.
 func (a answer) ackedFrom() time.Duration {
 	from := Never
 	for _, l := range a.leases() {
 		from = min(from, l.copy.settled)
+	}
+	for _, p := range a.message.produces {
+		from = min(from, a.handedOnFrom(a.topic, a.message, p))
 	}
 	return from
 }

@@ -214,7 +214,7 @@ func (c *checker) checkLoss(lost func(*claim, *Call)) {
 			// A child may deliver a repeat in the place of its original, so any of them will do.
 			for _, child := range source.children {
 				isEarly := func(other *message) bool { return other.sent < child.attachedTo(source) }
-				if !isRepeat && !slices.ContainsFunc(all.messages, isEarly) {
+				if !isRepeat && !p.NoCopies && !slices.ContainsFunc(all.messages, isEarly) {
 					c.checkOwed(child, m, p, all, lost)
 				}
 			}
@@ -285,13 +285,18 @@ func (c *checker) mayRestoreBy(at time.Duration) bool {
 }
 
 // checkOwed checks that t has delivered m, which p has produced, until it or one of its kin was
-// settled there or as a dead letter.
+// settled there or as a dead letter, or handed on to its children.
 func (c *checker) checkOwed(t *topic, m *message, p *Call, kin kin, lost func(*claim, *Call)) {
 	settled := Never
 	for _, k := range kin.messages {
 		for _, stored := range k.copies {
 			if slices.Contains(t.letters, stored.topic) && stored.last().End >= kin.since {
 				settled = min(settled, stored.settled)
+			}
+		}
+		for _, holder := range t.letters {
+			if holder == t || k.mayHaveDiedIn(t) {
+				settled = min(settled, c.handedOnFrom(holder, k, p))
 			}
 		}
 	}

@@ -57,7 +57,7 @@ func (c *checker) checkOrder() {
 
 		q := queued{storedCopy: k, accepted: Never, leaves: m.mayDieFrom(k.topic)}
 		if p := c.orderedProduce(m, k.topic); p != nil {
-			lost := c.mayBeLost(k.topic, m, p).void
+			lost := min(c.mayBeLost(k.topic, m, p).void, c.handedOnFrom(k.topic, m, p))
 			q.accepted, q.leaves = c.acceptance(k, p, lost), min(q.leaves, lost)
 			if p.Topic != k.topic.name {
 				id.from = m.incarnationIn(c.topics[p.Topic])
@@ -121,6 +121,10 @@ func (c *checker) acceptance(k *storedCopy, p *Call, lost time.Duration) time.Du
 		return len(dead.redrives) > 0
 	})
 	mayBeMissing := lost <= k.first().End || m.incarnationIn(c.topics[p.Topic]) == ""
+	if p.Topic != k.topic.name { // a child that was not attached yet gets a repeat instead
+		isUnlinked := func(v Topic) bool { return v.Parent != p.Topic }
+		mayBeMissing = mayBeMissing || slices.ContainsFunc(k.topic.during(p.Start, k.first().End), isUnlinked)
+	}
 	retried := len(m.produces) > 1 && mayBeMissing
 	if p.Outcome != OK || redriven || retried || slices.ContainsFunc(m.copies, isEarlier) {
 		return Never
@@ -375,7 +379,7 @@ func (c *checker) undelivered() map[keyID][]skipped {
 		mayBeUnreadLetter := len(t.letters) > 1 && t.letters[1].drained < p.End
 		if t.termsDuring(p.Start, p.End).kind == Ordered && !mayBeDuplicate && !mayBeUnreadLetter {
 			id := keyID{topic: t, key: p.Key}
-			all[id] = append(all[id], skipped{m, p, c.mayBeLost(t, m, p).void})
+			all[id] = append(all[id], skipped{m, p, min(c.mayBeLost(t, m, p).void, c.handedOnFrom(t, m, p))})
 		}
 	}
 	return all

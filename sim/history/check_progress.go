@@ -227,7 +227,7 @@ func (w *waitChecker) stalls() (all []stall) {
 func (w *waitChecker) checkStall(s stall, since time.Duration) bool {
 	v := &w.topic.during(s.at, s.at)[0]
 	disturbed := max(w.own.all.endBy(s.at-1), w.unseen.endBy(s.at))
-	isAllowed := !v.Paused && (v.Concurrency == 0 || len(w.live) < v.Concurrency)
+	isAllowed := !v.Paused && !v.FanoutOnly && (v.Concurrency == 0 || len(w.live) < v.Concurrency)
 
 	var late *offer
 	for i := 0; isAllowed && late == nil && i < min(len(w.open), maxCandidates); i++ {

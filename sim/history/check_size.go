@@ -171,5 +171,5 @@ func (c *checker) keptUntil(t *topic, p sizedProduce) time.Duration {
 	for _, call := range slices.Concat(p.message.actions, t.redrives) {
 		until = min(until, call.Start)
 	}
-	return until
+	return min(until, c.handedOnFrom(t, p.message, p.Call))
 }

@@ -61,7 +61,7 @@ func story(t *testing.T, nodes int, topics []Topic, text string) *History {
 			Op: Op(words[1]), Start: at, End: max(at+time.Millisecond, seconds(fields["until"])), Outcome: OK,
 			Topic: topic, Delay: seconds(fields["delay"]), Visibility: seconds(fields["for"]), ID: fields["id"],
 			Batch: int(number(fields["batch"])), Content: fields["content"], Backoff: fields["delay"] == "",
-			Crashed: fields["crashed"] != "",
+			Crashed: fields["crashed"] != "", NoCopies: fields["restored"] != "",
 		}
 		if words[3] != "" {
 			c.Outcome = Outcome(words[3])

@@ -11,7 +11,8 @@
 // Porcupine checks that the calls on each stored copy of a message are linearizable, and so are the
 // deliveries of each ordered key. A [Header.Complete] history must also show [Progress].
 // A schedule is judged by the nodes' wall clocks, and its messages like those of a client. What a
-// search says of a message is judged against the calls on that message.
+// search says of a message is judged against the calls on that message. A fanout-only parent owes
+// each message until its children may have it.
 //
 // # What it does not verify
 //

@@ -93,6 +93,13 @@ type Topic struct {
 	ParentDelay time.Duration `json:"parent_delay,omitempty"`
 	// AttachStart is when that link was first requested. It is optional.
 	AttachStart time.Duration `json:"attach_start,omitempty"`
+	// LinkPaused says that the link is paused, so that a fanout-only parent must keep its messages.
+	LinkPaused bool `json:"link_paused,omitempty"`
+
+	// FanoutOnly says that the topic finishes a message once its children have it. FeedsRemote says
+	// that one of those is in another cluster, of which a history shows nothing.
+	FanoutOnly  bool `json:"fanout_only,omitempty"`
+	FeedsRemote bool `json:"feeds_remote,omitempty"`
 
 	Limits
 }
@@ -119,7 +126,7 @@ type Op string
 // outcome.
 const (
 	// Produce is one attempt to send one message: Message, Key, ID, Content, Headers, Delay, Batch,
-	// Bytes, TopicFull, Unavailable.
+	// Bytes, TopicFull, Unavailable, NoCopies.
 	Produce Op = "produce"
 	// Deliver is one message in the response to a consume: Message, Key, ID, Content, Headers,
 	// Partition, Offset, Handle, Visibility, Count, FirstReceived, Batch. Its outcome is always OK.
@@ -218,6 +225,8 @@ type Call struct {
 	TopicFull bool  `json:"topic_full,omitempty"`
 	// Unavailable marks a Produce that has failed through no fault of its client: HTTP's 5xx.
 	Unavailable bool `json:"unavailable,omitempty"`
+	// NoCopies marks a Produce that the topic's children skip, as that of a restore.
+	NoCopies bool `json:"no_copies,omitempty"`
 
 	Pinned    bool   `json:"pinned,omitempty"` // a Consume has asked only for Partition
 	Partition int    `json:"partition,omitempty"`

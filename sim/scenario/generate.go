@@ -50,6 +50,7 @@ type generator struct {
 	creation      string           // its line
 	readable      []string         // the topics that can be consumed
 	remote        bool             // childTopic is in another cluster
+	handsOn       bool             // mainTopic is fanout-only at times
 	keyed         bool             // mainTopic has settings for keys
 	timeouts      []time.Duration  // those that the scenario has set itself
 	sent          int
@@ -79,6 +80,7 @@ var requestDraws = []draw{
 	{1, (*generator).empty},
 	{2, (*generator).move},
 	{1, (*generator).attachChild},
+	{8, (*generator).changeFanout},
 }
 
 // someOf makes a random half of the draws rare. A bug that needs the same few words several times
@@ -162,6 +164,7 @@ func (g *generator) topics() {
 	copies := when(s.Replicas > 1, "--replicas 3")
 	kind := oneOf(g, "", "--tracked", "--durable-leases", "--ordered")
 	s.Tracked, s.Ordered = kind != "", kind == "--ordered"
+	g.handsOn = s.Tracked && g.percent(12)
 	g.readable = []string{mainTopic}
 	if s.Tracked && g.percent(35) {
 		s.DeadLetterTopic = deadTopic
@@ -187,11 +190,12 @@ func (g *generator) topics() {
 		g.maybe(10, "--max-in-flight", 1+g.IntN(3)),
 		g.maybe(10, "--max-acked-ahead", 1+g.IntN(3)),
 		g.maybe(20, "--delete-acked"),
+		when(g.handsOn, g.maybe(70, "--fanout-only")),
 		limits,
 		g.maybe(10, "--retention 61m", when(s.Tracked, g.maybe(30, "--expire"))))
 	g.creation = g.lines[len(g.lines)-1]
 
-	if g.percent(10) {
+	if g.percent(10) || g.handsOn && g.percent(70) {
 		g.attachChild()
 	}
 }
@@ -208,6 +212,24 @@ func (g *generator) attachChild() {
 		g.readable = append(g.readable, childTopic)
 		g.line("topic", childTopic, "--parent", mainTopic, copies, when(s.Tracked, "--tracked"),
 			g.maybe(30, "--delay 3s"))
+	}
+}
+
+// changeFanout turns the setting on or off, or lets the child come, lag or go.
+func (g *generator) changeFanout() {
+	switch {
+	case !g.handsOn:
+	case g.percent(30):
+		g.request("fanout-only", mainTopic, g.maybe(40, "--off"))
+	case !g.has("topic " + childTopic):
+		g.attachChild()
+	case g.remote:
+	case g.percent(80):
+		g.request(oneOf(g, "pause-child", "pause-child", "resume-child", "detach"), childTopic)
+	default:
+		i := slices.IndexFunc(g.lines, func(line string) bool { return strings.HasPrefix(line, "topic "+childTopic) })
+		g.line("delete", childTopic)
+		g.line(g.lines[i])
 	}
 }
 

@@ -434,6 +434,10 @@ func (p *parser) add(w word, st *Step) error {
 		return errors.New("a topic in another cluster can only be drained")
 	case st.Word == "move" && p.Topic(st.Topic).Spec.Replicas > 1:
 		return errors.New("a replicated partition does not move; stop its owner to change the leader")
+	case slices.Contains(linkWords, st.Word) && p.Topic(st.Topic).Parent == "":
+		return fmt.Errorf("%s is no child; name a topic that has --parent", st.Topic)
+	case st.Word == "fanout-only" && p.Topic(st.Topic).Parent != "":
+		return fmt.Errorf("%s is a child; name its parent", st.Topic)
 	case st.Word == "limit" && st.Patch == engine.TopicPatch{}:
 		return errors.New("say which limit, such as --rate 10/s")
 	case st.Word == "limit":

@@ -74,6 +74,7 @@ type Step struct {
 
 	Spec   engine.TopicSpec
 	Patch  engine.TopicPatch // of "limit"
+	Off    bool              // of "fanout-only"
 	Parent string
 	Remote bool // the step is about another cluster
 
@@ -148,6 +149,12 @@ func (s *Scenario) HasDamage() bool {
 		slices.ContainsFunc(s.Steps, func(st *Step) bool { return st.Damage.File != "" })
 }
 
+// ChangesFanout reports whether some topic is ever fanout-only, or some step changes a link.
+func (s *Scenario) ChangesFanout() bool {
+	return s.Has("fanout-only") || s.Has(linkWords...) ||
+		slices.ContainsFunc(s.Topics, func(t *Step) bool { return t.Spec.FanoutOnly })
+}
+
 // Topic returns the step that first creates a topic, or nil.
 func (s *Scenario) Topic(name string) *Step {
 	for _, t := range s.Topics {
@@ -158,16 +165,25 @@ func (s *Scenario) Topic(name string) *Step {
 	return nil
 }
 
-// Edited returns the settings of a topic after all the steps that change its limits. These may have
-// made it tracked, and given it durable leases.
+// Edited returns the settings of a topic after all the steps that edit it. These may have made it
+// tracked, and given it durable leases.
 func (s *Scenario) Edited(name string) engine.TopicSpec {
 	spec := s.Topic(name).Spec
 	for _, st := range s.Steps {
-		if st.Word == "limit" && st.Topic == name {
+		switch {
+		case st.Topic != name:
+		case st.Word == "limit":
 			spec = spec.EditedWith(st.Patch)
+		case st.Word == "fanout-only":
+			spec = spec.EditedWith(st.FanoutOnlyPatch())
 		}
 	}
 	return spec
+}
+
+// FanoutOnlyPatch returns the edit of a step "fanout-only".
+func (st *Step) FanoutOnlyPatch() engine.TopicPatch {
+	return engine.TopicPatch{FanoutOnly: new(!st.Off)}
 }
 
 // Horizon returns the longest time for which a lease and a delay or backoff can hide a message.

@@ -59,6 +59,11 @@ var words = []word{
 	{"redrive", "TOPIC", request, "Send a topic's dead letters back to where they failed.", nil},
 	{"grow", "TOPIC COUNT", request, "Raise a topic's number of partitions to COUNT.", nil},
 	{"limit", "TOPIC", request, "Change the limits of a topic. The final drain removes them.", limitFlags},
+	{"fanout-only", "TOPIC", request,
+		"Let a topic finish the messages that its children have. The final drain turns that off.", fanoutOnlyFlags},
+	{"pause-child", "TOPIC", request, "Stop copying to a child, until resume-child or the final drain.", nil},
+	{"resume-child", "TOPIC", request, "Let a paused child catch up.", nil},
+	{"detach", "TOPIC", request, "End a child's link, even if the child is behind.", nil},
 	{"purge", "TOPIC", request, "Remove all messages of a topic.", nil},
 	{"delete", "TOPIC", request, "Delete a topic.", nil},
 	{"move", "TOPIC NODE", request, "Begin to move a partition to a node.", moveFlags},
@@ -136,6 +141,9 @@ var clusterWords = []string{
 	"move", "abort-move", "join", "decommission", "cancel-decommission", "forget",
 	"cut", "split", "disconnect", "slow-network", "lag", "depose", "revert-metadata",
 }
+
+// linkWords act on the link of a local child.
+var linkWords = []string{"pause-child", "resume-child", "detach"}
 
 func lookUp(name string) (word, error) {
 	names := []string{"expect"}
@@ -219,6 +227,7 @@ func topicFlags(p *parser, f *pflag.FlagSet, st *Step) {
 	f.IntVar(&s.DedupRecords, "dedup-records", 0, "and for how many records (default 100000)")
 	f.BoolVar(&s.DurableLeases, "durable-leases", false, "store leases, in the same way as acks")
 	f.BoolVar(&s.Ordered, "ordered", false, "deliver each key in order")
+	f.BoolVar(&s.FanoutOnly, "fanout-only", false, "deliver nothing, and finish what the children have")
 	limitFlags(p, f, st)
 	f.Func("parent", "copy the messages of this `topic`", p.topicInto(&st.Parent))
 	f.DurationVar(&st.Delay, "delay", 0, "with --parent: copy them this much later")
@@ -235,6 +244,10 @@ func limitFlags(_ *parser, f *pflag.FlagSet, st *Step) {
 	f.Func("key-rate", "each key's `pace`, or none", parseInto(&p.KeyRate, metastore.ParseRate))
 	f.Func("weights", "longer `turns` for some keys, such as a=3,b=2", parseInto(&p.Weights, parseWeights))
 	f.Func("max-size", "the `bytes` at which produces are refused; 0 is any", parseInto(&p.MaxSizeBytes, parseInt64))
+}
+
+func fanoutOnlyFlags(_ *parser, f *pflag.FlagSet, st *Step) {
+	f.BoolVar(&st.Off, "off", false, "give the topic back to its consumers instead")
 }
 
 func parseInt64(arg string) (int64, error) { return strconv.ParseInt(arg, 10, 64) }

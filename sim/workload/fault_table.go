@@ -511,8 +511,8 @@ var exclusions = []Exclusion{
 	},
 	{
 		[]string{"wipe"},
-		"with one copy, the checkers of leases, order, named actions, steady load and " +
-			"schedules cannot tell which messages a volume took with it",
+		"with one copy, the checkers of leases, order, named actions, steady load, " +
+			"schedules and fanout-only parents cannot tell which messages a volume took with it",
 		func(p *plan) bool { return p.service() != "" && !p.hasReplicas() },
 	},
 	{

@@ -17,7 +17,7 @@ func TestWorkloadsDrawEveryFault(t *testing.T) {
 	allowed, drawn := map[pair]bool{}, map[pair]bool{}
 	for profile, seeds := range map[Profile]uint64{ // order-free: sets
 		NodeProfile: 1000, ClusterProfile: 2000, ReplicasProfile: 2000, RestoreClusterProfile: 500,
-		NamedProfile: 500, SteadyProfile: 500, SchedulesProfile: 500,
+		NamedProfile: 500, SteadyProfile: 500, SchedulesProfile: 500, FanoutOnlyProfile: 500,
 		OrderedProfile: 100, OrderedClusterProfile: 100, OrderedReplicasProfile: 100,
 	} {
 		for seed := range seeds {

@@ -194,6 +194,10 @@ func (h *recorder) compare(before, after *metastore.State) {
 				Op: history.Purge, Outcome: history.OK, Start: h.lookedAt, Topic: name,
 				Incarnation: h.incarnation(was.ID),
 			})
+			if v := h.current[name]; v.Parent != "" && after.Parent(name) == "" { // its link ends with it
+				v.Parent, v.LinkPaused = "", false
+				h.edited(v, after)
+			}
 			if h.run.plan.hasRestores() {
 				h.revivals[was.ID] += 0 // marks it as ended; a restore may revive it
 			}
@@ -205,15 +209,18 @@ func (h *recorder) compare(before, after *metastore.State) {
 			h.revivals[t.ID]++
 		}
 		h.seen[t.ID] = true
-		settings := h.settingsOf(after, &t)
-		if reflect.DeepEqual(settings, h.current[name]) {
-			continue
+		if settings := h.settingsOf(after, &t); !reflect.DeepEqual(settings, h.current[name]) {
+			h.edited(settings, after)
 		}
-		h.current[name] = settings
-		settings.Start = h.lookedAt
-		h.changes = append(h.changes, metadataChange{after.Sequence(), false, len(h.Topics)})
-		h.Topics = append(h.Topics, settings)
 	}
+}
+
+// edited records the settings that a topic has from a version of the metadata on.
+func (h *recorder) edited(settings history.Topic, since *metastore.State) {
+	h.current[settings.Name] = settings
+	settings.Start = h.lookedAt
+	h.changes = append(h.changes, metadataChange{since.Sequence(), false, len(h.Topics)})
+	h.Topics = append(h.Topics, settings)
 }
 
 func hasIncarnation(s *metastore.State, t *metastore.Topic) bool {
@@ -267,7 +274,12 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 	}
 	if link, found := s.Link(v.Parent, t.Name); found {
 		v.ParentDelay, v.AttachStart = time.Duration(link.DelayMs)*ms, h.attaches[t.Name]
-		v.Paused = v.Paused || link.Pause != metastore.Pause{}
+		v.LinkPaused = link.Pause.Paused
+		v.Paused = v.Paused || v.LinkPaused
+	}
+	if t.FanoutOnly {
+		isRemote := func(l metastore.Link) bool { return l.Remote != nil }
+		v.FanoutOnly, v.FeedsRemote = true, slices.ContainsFunc(s.Children(t.Name), isRemote)
 	}
 	// A topic that runs out of room for IDs may deliver a duplicate within the window. The history
 	// cannot tell when that happens, so it is given the window only if there is room for every

@@ -181,6 +181,7 @@ func (q recordedQueue) produce(topic string, messages []engine.Message, do func(
 			Op: history.Produce, Topic: topic, Message: messageName(m.Payload), Key: string(m.Key),
 			Content: digest(m.Payload), Headers: headersDigest(m.Headers, m.Attributes), Delay: m.Delay,
 			Batch: batch, Incarnation: h.incarnation(m.Incarnation), Bytes: messageBytes(m),
+			NoCopies: m.Restored != nil && m.Restored.NoCopies,
 		}
 		if t, _ := h.state.Topic(topic); h.finished[served] && m.Incarnation == "" {
 			c.Successor = h.incarnation(t.ID)

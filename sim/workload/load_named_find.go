@@ -57,30 +57,31 @@ func (n *namedRun) findSpilled() {
 	}
 }
 
-func (n *namedRun) findJob(m engine.Message) {
-	seesLetters := !n.w.Chance(1, 4)
-	r := cluster.FindRequest{
+// findJob searches for a message that has an ID or a key.
+func (r *run) findJob(m engine.Message) {
+	seesLetters := !r.w.Chance(1, 4)
+	q := cluster.FindRequest{
 		Topic: m.Topic, ID: m.ID, Interrupted: uninterrupted, MayRead: func(string) bool { return seesLetters },
 	}
-	if m.ID == "" || n.w.Chance(1, 3) {
-		r.ID, r.Key = "", m.Key
+	if m.ID == "" || r.w.Chance(1, 3) {
+		q.ID, q.Key = "", m.Key
 	}
-	for more := true; more; more = r.Token != "" {
+	for more := true; more; more = q.Token != "" {
 		var found cluster.Findings
-		at := n.anyNode()
+		at := r.anyNode()
 		answer := at.answering(m.Topic)
 		err := at.try("find", func(b *clusternode.Node) (err error) {
-			found, err = b.FindJobs(r)
+			found, err = b.FindJobs(q)
 			return err
 		})
 		if err != nil {
 			return
 		}
-		n.w.Logf("client: find %q %q at %s: %d jobs, gaps %v", r.ID, r.Key, at, len(found.Jobs), found.Gaps)
+		r.w.Logf("client: find %q %q at %s: %d jobs, gaps %v", q.ID, q.Key, at, len(found.Jobs), found.Gaps)
 
-		isPartial := len(found.Gaps) > 0 || r.Token != "" || found.Next != "" || len(found.Jobs) >= cluster.MaxJobs
+		isPartial := len(found.Gaps) > 0 || q.Token != "" || found.Next != "" || len(found.Jobs) >= cluster.MaxJobs
 		for _, j := range found.Jobs {
-			n.w.Logf("client: message %s is %s as %v of %s %s", messageName(j.Preview), j.Fate, j.Name, j.Topic, j.Note)
+			r.w.Logf("client: message %s is %s as %v of %s %s", messageName(j.Preview), j.Fate, j.Name, j.Topic, j.Note)
 			state, isEnded := statesInHistory[j.Fate]
 			if !isEnded {
 				state = history.Open
@@ -94,7 +95,7 @@ func (n *namedRun) findJob(m engine.Message) {
 		if !slices.ContainsFunc(found.Jobs, isSought) {
 			answer(history.Call{Message: messageName(m.Payload), State: history.Absent, Partial: isPartial})
 		}
-		r.Token = found.Next
+		q.Token = found.Next
 	}
 }
 

@@ -7,13 +7,13 @@ import (
 	"narad/sim"
 )
 
-// This file has what the plans for durable leases, ordered topics, named messages, a steady load
-// and schedules share. Each treats a cluster, or a single node with a cluster layer, as a black
-// box.
+// This file has what the plans for durable leases, ordered topics, named messages, a steady load,
+// schedules and fanout-only parents share. Each treats a cluster, or a single node with a cluster
+// layer, as a black box.
 
 // service returns the one of those features that the plan has, or "".
 func (p *plan) service() feature {
-	for _, f := range []feature{durableLeases, ordering, namedActions, steadyLoad, scheduling} {
+	for _, f := range []feature{durableLeases, ordering, namedActions, steadyLoad, scheduling, handingOn} {
 		if slices.Contains(p.Mix, string(f)) {
 			return f
 		}

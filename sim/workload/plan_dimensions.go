@@ -106,6 +106,9 @@ func drawWorkload(w *sim.World, seed uint64, policy sim.Policy, profile Profile)
 	if base := profile.namedBase(seed, policy); base != "" {
 		return namedPlan(w, policy, base)
 	}
+	if base := profile.fanoutOnlyBase(seed, policy); base != "" {
+		return fanoutOnlyPlan(w, policy, base)
+	}
 	if profile.hasDurableLeases(seed, policy) {
 		return durablePlan(w, policy, profile)
 	}

@@ -134,7 +134,8 @@ func (r *run) mayStretch(profile Profile) bool {
 	p := &r.plan
 	mixed := slices.Contains([]Profile{NodeProfile, ClusterProfile, ReplicasProfile}, profile.Base())
 	special := p.Wide > 0 || p.Retention > 0 || p.Frame > 0 || p.Size > 20_000 || r.uses(namedActions)
-	return r.uses(ordering) || mixed && !special && !r.uses(steadyLoad) && !r.uses(scheduling)
+	special = special || r.uses(steadyLoad) || r.uses(scheduling) || r.uses(handingOn)
+	return r.uses(ordering) || mixed && !special
 }
 
 func (r *run) isStretched() bool {

@@ -100,14 +100,15 @@ type player struct {
 	damagedFiles []damage // all that steps have done, oldest first
 }
 
-// playsBlackBoxes reports whether the run plays a scenario with damage, or with a topic, that the
-// nodes' checkers do not model.
+// playsBlackBoxes reports whether the run plays a scenario with damage, a topic or a change of
+// fan-out that the nodes' checkers do not model.
 func (r *run) playsBlackBoxes() bool {
 	s := r.scenario
-	return s != nil && (s.HasDamage() || slices.ContainsFunc(s.Topics, func(t *scenario.Step) bool {
-		unfollowed := t.Parent != "" && (s.Nodes == 1 || t.Spec.DeadLetterTopic != "")
-		return unfollowed || t.Spec.Replicas > 1 || s.Edited(t.Topic).DurableLeases
-	}))
+	isUnfollowed := func(t *scenario.Step) bool {
+		isOddChild := t.Parent != "" && (s.Nodes == 1 || t.Spec.DeadLetterTopic != "")
+		return isOddChild || t.Spec.Replicas > 1 || s.Edited(t.Topic).DurableLeases
+	}
+	return s != nil && (s.HasDamage() || s.ChangesFanout() || slices.ContainsFunc(s.Topics, isUnfollowed))
 }
 
 // addPlayer adds the parts that play the run's scenario.
@@ -222,6 +223,8 @@ func (p *player) do(st *scenario.Step, res *scenario.Result) {
 		p.settleNamed(st, res)
 	case "purge", "delete", "grow", "limit", "move", "abort-move", "redrive":
 		p.administer(st, res)
+	case "fanout-only", "pause-child", "resume-child", "detach":
+		p.changeFanout(st, res)
 	case "decommission", "cancel-decommission", "forget":
 		p.changeMember(st, res)
 	case "join":
@@ -438,6 +441,7 @@ func (p *player) heal() {
 		p.cluster.awaitReady()
 	}
 	p.throttler.removeLimitsExcept(p.nodes[0], p.hasDamagedOnlyCopy)
+	p.resetFanout()
 	p.staying = false
 }
 

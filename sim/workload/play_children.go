@@ -2,15 +2,17 @@ package workload
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"narad/engine"
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/sim/check"
 	"narad/sim/scenario"
 )
 
-// This file attaches a scenario's child topics, and adds the parts that check them.
+// This file attaches and changes a scenario's child topics, and adds the parts that check them.
 
 // addChildren adds the parts for a topic's children. The history alone judges the local children of
 // black boxes.
@@ -112,4 +114,38 @@ func (p *player) attach(st *scenario.Step, n *node) error {
 		attached()
 	}
 	return err
+}
+
+// changeFanout plays a step that changes a link, or whether a topic is fanout-only.
+func (p *player) changeFanout(st *scenario.Step, res *scenario.Result) {
+	n := p.via(st)
+	err := p.request(st, n, st.Word, changeTimeout, func(eng *engine.Internals) error {
+		if st.Word == "fanout-only" {
+			return errOf(n.alterTopic(eng, st.Topic, st.FanoutOnlyPatch()))
+		}
+		parent, err := n.member.Topic(p.out.Topic(st.Topic).Parent)
+		switch {
+		case err != nil:
+			return err
+		case st.Word == "detach":
+			return n.member.Fanout.Detach(parent, st.Topic)
+		}
+		return n.member.Fanout.SetPause(parent, st.Topic, metastore.Pause{Paused: st.Word == "pause-child"})
+	})
+	n.changeFailed = n.changeFailed || errors.Is(err, metastore.ErrFailed) // it needs a restart
+	note(res, n, err)
+}
+
+// resetFanout lets every topic be drained. A parent gets its consumers back before its children
+// resume, and so must deliver what a paused child lacks.
+func (p *player) resetFanout() {
+	if !p.out.ChangesFanout() {
+		return
+	}
+	for _, spec := range p.plan.Topics {
+		if t, _ := p.recorders[0].metadata().Topic(spec.Name); t.FanoutOnly {
+			p.setFanoutOnly(spec.Name, false)
+		}
+		p.resumeChildren(spec.Name)
+	}
 }

@@ -40,7 +40,7 @@ var statuses = []struct {
 	{scenario.Gone, []error{engine.ErrLeaseGone}},
 	{scenario.Refused, []error{
 		engine.ErrTopicNotFound, engine.ErrTopicExists, engine.ErrTopicChanged, engine.ErrInvalid,
-		engine.ErrTopicFull, metastore.ErrMemberNotFound, metastore.ErrNotFound,
+		engine.ErrTopicFull, metastore.ErrMemberNotFound, metastore.ErrNotFound, metastore.ErrNotAttached,
 	}},
 	{scenario.Unavailable, []error{engine.ErrDiskFull}},
 	{scenario.Failed, []error{engine.ErrProduceFailed}},

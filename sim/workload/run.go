@@ -60,8 +60,8 @@ func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
 	list = append(append(list, optionProfiles...),
 		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile,
-		RestoreClusterProfile, NamedProfile, SteadyProfile, SchedulesProfile, GeneratedProfile,
-		EnumeratedProfile)
+		RestoreClusterProfile, NamedProfile, SteadyProfile, SchedulesProfile, FanoutOnlyProfile,
+		GeneratedProfile, EnumeratedProfile)
 	return append(list, orderedProfiles...)
 }
 
