@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"encoding/json"
 	"net/http"
 	"slices"
 
@@ -91,6 +92,8 @@ type cursorBody struct {
 	State         string `json:"state"`
 	Starting      bool   `json:"starting,omitempty"`
 
+	Ahead json.RawMessage `json:"copied_ahead,omitempty"` // a [fanout.Ahead]
+
 	*remote.Cursor // remote children only
 }
 
@@ -152,6 +155,10 @@ func (s *Server) childBodyOf(c *fanout.Child) childBody {
 	failing := !c.Complete
 	for _, p := range c.Partitions {
 		failing = failing || p.Failing
+		var ahead []byte
+		if c.Remote == nil {
+			ahead = p.Detail
+		}
 		b.Partitions = append(b.Partitions, cursorBody{
 			Partition:     p.Of.Partition,
 			Node:          cmp.Or(p.Of.Node, s.opts.NodeID),
@@ -161,6 +168,7 @@ func (s *Server) childBodyOf(c *fanout.Child) childBody {
 			AckFrontier:   p.Of.Frontier,
 			State:         childState(b.Paused, p.Failing),
 			Starting:      p.Starting,
+			Ahead:         ahead,
 		})
 	}
 	b.State = childState(b.Paused, failing)

@@ -1860,6 +1860,12 @@ components:
             high_watermark: {type: integer, format: int64}
             ack_frontier: {type: integer, format: int64}
             starting: {type: boolean, description: "The cursor is not running yet, and may be further than `next_offset`."}
+            copied_ahead:
+              type: object
+              description: The messages beyond a stalled cursor that the child has, because their partitions still work.
+              properties:
+                first_offset: {type: integer, format: int64}
+                bits: {type: string, description: "A big-endian number in base64. Bit i stands for the offset `first_offset` + i."}
     Pause:
       type: object
       properties:

@@ -2,6 +2,8 @@ package fanout_test
 
 import (
 	"bytes"
+	"encoding/json"
+	"math/big"
 	"slices"
 	"strings"
 	"testing"
@@ -372,9 +374,20 @@ func TestOnlyFailedPartitionIsResent(t *testing.T) {
 		f.Sleep(20 * time.Second)
 		require.Equal(t, 1, responded)
 		require.Len(t, simcluster.EventsOf[fanout.Stalled](f.at), 1)
+
+		var ahead fanout.Ahead
+		cursor := f.child().Partitions[0]
+		require.NoError(t, json.Unmarshal(cursor.Detail, &ahead))
+		stored := slices.Concat(f.stored(1), f.stored(2))
+		for n := int(cursor.Next); n < len(want); n++ { // a number is also an offset
+			isAhead := new(big.Int).SetBytes(ahead.Bits).Bit(n-int(ahead.First)) == 1
+			require.Equal(t, slices.Contains(stored, n), isAhead, n)
+		}
+
 		f.restart(away)
 		f.awaitLevel()
 		f.requireChild(want)
+		require.Empty(t, f.child().Partitions[0].Detail)
 	})
 }
 

@@ -2,7 +2,9 @@ package fanout
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
+	"math/big"
 	"slices"
 	"sync"
 	"time"
@@ -36,6 +38,15 @@ type localSink struct {
 	mu     sync.Mutex // guards the fields below
 	calls  []*rpc.Pending
 	closed bool
+	ahead  []byte // an [Ahead] as JSON, if the last batch has failed
+}
+
+// Ahead says which records beyond a stalled cursor a local child has stored, because their
+// partitions still work. A backup must not take those for pending.
+type Ahead struct {
+	First base.Offset `json:"first_offset"`
+	// Bits is a big-endian number, whose bit i is set if the child has the record at First+i.
+	Bits []byte `json:"bits"`
 }
 
 // origin identifies a record's copy. It includes the commit time in seconds, because a parent
@@ -92,7 +103,23 @@ func (s *localSink) Send(b Batch) (taken int, err error) {
 			err = cmp.Or(err, k.err)
 		}
 	}
+	s.noteAhead(b, taken)
 	return taken, err
+}
+
+func (s *localSink) noteAhead(b Batch, taken int) {
+	var bits big.Int
+	for i := len(b.Records) - 1; i > taken; i-- {
+		offset := b.First + int64(i)
+		if offset < s.storedBelow[s.partitionOf(b.Layout, offset, &b.Records[i])] {
+			bits.SetBit(&bits, i, 1)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ahead = nil; bits.Sign() != 0 {
+		s.ahead, _ = json.Marshal(Ahead{b.First, bits.Bytes()})
+	}
 }
 
 // offsetOf returns the offset in the parent that a copy came from.
@@ -239,8 +266,12 @@ func (s *localSink) ask(
 	return reply, err
 }
 
-// Detail implements [Sink].
-func (s *localSink) Detail() []byte { return nil }
+// Detail implements [Sink]. It is an [Ahead], or nil.
+func (s *localSink) Detail() []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ahead
+}
 
 // Close implements [Sink].
 func (s *localSink) Close() {

@@ -60,6 +60,8 @@ type source struct {
 
 	// listed is where the last pass has ended, or nil. The file keeps the lines below it.
 	listed marks
+	// copied has, by partition of its parent, the offset after the last copy that a pass has listed.
+	copied map[int]int64
 
 	// These belong to a round.
 	readsParent bool  // see snapshot.readsParent
@@ -164,7 +166,7 @@ func (s *snapshot) refresh(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		s.sources[name] = &source{name: name, file: file, isNew: !isFirst}
+		s.sources[name] = &source{name: name, file: file, isNew: !isFirst, copied: map[int]int64{}}
 		if err := file.begin(name, s.began); err != nil {
 			return err
 		}
@@ -247,7 +249,7 @@ func (s *snapshot) pass(ctx context.Context, withOrdered bool) error {
 		if s.isListedInRound(t) || t.topic.Ordered && (!withOrdered || t.listed != nil) {
 			return nil
 		}
-		if err := s.writeOpen(ctx, t, t.listed, keepAll); err == errChanged {
+		if err := s.writeOpen(ctx, t, t.listed, t.noteCopy); err == errChanged {
 			return s.restart(t)
 		} else if err != nil {
 			return err

@@ -25,17 +25,28 @@ import (
 // The file gets the child's copies from before the cut, and the parent's records from the cut to
 // its ends. It thus has each once and in order, however far the child lags, and all files of a
 // family end at the same message (B3). Otherwise an order could be mailed, and never billed.
+//
+// A child can have copies beyond its cursor, since a batch reaches its partitions one by one.
+// Step 2 waits for a batch from which a pass has listed some. Those of a stalled batch count as
+// before the cut.
 
 // link is what a round knows of a child's link.
 type link struct {
 	parent      *description // with its ends
 	cut         marks
+	ahead       map[int]copiedAhead // by partition of the parent
 	pauseReason string
+}
+
+// hasCopied reports whether a message of the parent lies before the cut.
+func (l *link) hasCopied(partition int, offset int64) bool {
+	return offset < l.cut.at(partition) ||
+		l.ahead[partition].has(offset) && offset < l.parent.logs[partition].End
 }
 
 // isBeforeCut is the selector of a child's own messages. l may be nil.
 func (l *link) isBeforeCut(m *client.OpenMessage) bool {
-	return l == nil || m.CopyOf == nil || m.CopyOf.Offset < l.cut.at(m.CopyOf.Partition)
+	return l == nil || m.CopyOf == nil || l.hasCopied(m.CopyOf.Partition, m.CopyOf.Offset)
 }
 
 // readsParent reports whether a topic's pending copies are taken from its parent. Otherwise the
@@ -75,7 +86,7 @@ func (s *snapshot) markChild(ctx context.Context, t *source, parent *description
 	}
 	var links map[string]childLink
 	if err == nil {
-		links, err = s.linksOf(ctx, parent)
+		links, err = s.linksAfterBatches(ctx, parent, t)
 	}
 	if unlessGone(err) != nil {
 		return err
@@ -95,12 +106,42 @@ func (s *snapshot) markChild(ctx context.Context, t *source, parent *description
 		return nil
 	}
 	t.link = &link{parent: parent, cut: parent.ends(), pauseReason: l.PauseReason}
+	t.link.ahead = map[int]copiedAhead{}
 	for _, c := range l.Cursors {
 		if c.Partition < len(t.link.cut) {
 			t.link.cut[c.Partition] = min(t.link.cut[c.Partition], c.Next)
+			t.link.ahead[c.Partition] = c.Ahead
 		}
 	}
 	return nil
+}
+
+// linksAfterBatches returns the links once no running cursor of t is behind a copy that its file
+// has. If that takes too long, the file gets such a copy twice.
+func (s *snapshot) linksAfterBatches(
+	ctx context.Context, parent *description, t *source,
+) (map[string]childLink, error) {
+	const poll, patience = 20 * time.Millisecond, 10 * time.Second
+	isBehind := func(c cursor) bool {
+		return c.State == "running" && c.Next < min(t.copied[c.Partition], c.End)
+	}
+	for deadline := time.Now().Add(patience); ; {
+		links, err := s.linksOf(ctx, parent)
+		if err != nil || !slices.ContainsFunc(links[t.name].Cursors, isBehind) || time.Now().After(deadline) {
+			return links, err
+		}
+		if err := sleep(ctx, poll); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// noteCopy is the selector of a pass, which keeps every message.
+func (t *source) noteCopy(m *client.OpenMessage) bool {
+	if of := m.CopyOf; of != nil {
+		t.copied[of.Partition] = max(t.copied[of.Partition], of.Offset+1)
+	}
+	return true
 }
 
 // childLink is an entry in the server's list of a topic's children.
@@ -112,10 +153,24 @@ type childLink struct {
 
 // cursor is how far a child has copied one partition of its parent.
 type cursor struct {
-	Partition int   `json:"partition"`
-	Start     int64 `json:"start_offset"`
-	Next      int64 `json:"next_offset"`
-	Starting  bool  `json:"starting"`
+	Partition int         `json:"partition"`
+	Start     int64       `json:"start_offset"`
+	Next      int64       `json:"next_offset"`
+	End       int64       `json:"high_watermark"`
+	State     string      `json:"state"`
+	Starting  bool        `json:"starting"`
+	Ahead     copiedAhead `json:"copied_ahead"`
+}
+
+// copiedAhead is the set of offsets beyond a cursor that its child has.
+type copiedAhead struct {
+	First int64  `json:"first_offset"`
+	Bits  []byte `json:"bits"` // big-endian
+}
+
+func (a copiedAhead) has(offset int64) bool {
+	i, size := offset-a.First, int64(len(a.Bits))
+	return 0 <= i && i < 8*size && a.Bits[size-1-i/8]>>(i%8)&1 == 1
 }
 
 // linksOf returns the links of a parent by child, or errGone if it has been deleted or purged.
@@ -153,7 +208,8 @@ func (s *snapshot) writePending(ctx context.Context, t *source) error {
 		from[p] = max(from[p], log.Oldest)
 	}
 	write := s.writer(t, func(m *client.OpenMessage) bool {
-		return !m.NoCopies && selectsPending(s.filter, &m.Message)
+		isPending := !m.NoCopies && !t.link.hasCopied(m.Message.Partition, m.Message.Offset)
+		return isPending && selectsPending(s.filter, &m.Message)
 	})
 	delay := time.Duration(t.topic.FanoutDelayMs) * time.Millisecond
 	err := s.listStored(ctx, parent, from, parent.DeleteAcked,

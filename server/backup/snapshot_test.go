@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/cluster/fanout"
 	"narad/internal/testutil/testsize"
 )
 
@@ -180,6 +181,29 @@ func TestFamilyEndsAtOneMessage(t *testing.T) { // MSG-12
 	require.Less(t, len(saved["orders"]), sent)
 	for _, topic := range r.topicNames() {
 		require.Equal(t, numbered(len(saved["orders"])), saved[topic], topic)
+	}
+}
+
+// The cursor is reported at the first of four orders, although the child has stored them all and
+// has finished one. Either its batch is under way, or it has stalled in another partition.
+func TestCopyBeyondTheCursorIsNotPending(t *testing.T) { // MSG-12
+	for _, state := range []string{"running", "unavailable"} {
+		r := newRig(t, "orders: {partitions: 1}, mail: {parent: orders}")
+		r.produce("orders", numbered(4)...)
+		r.finish("mail")
+		r.until(func() bool { return len(payloadsIn(t, r.backup())["mail"]) == 3 })
+		asked := 0
+		r.editResponses("/v1/topics/orders/children", func(list map[string]any) {
+			child := list["children"].([]any)[0].(map[string]any)
+			c := child["partitions"].([]any)[0].(map[string]any)
+			if asked++; state == "unavailable" {
+				c["state"], c["next_offset"] = state, 0
+				c["copied_ahead"] = fanout.Ahead{Bits: []byte{0, 0b1111}}
+			} else if asked < 3 {
+				c["next_offset"] = 0
+			}
+		})
+		require.Equal(t, []string{"1", "2", "3"}, payloadsIn(t, r.backup())["mail"], state)
 	}
 }
 
