@@ -60,7 +60,7 @@ type source struct {
 
 	// listed is where the last pass has ended, or nil. The file keeps the lines below it.
 	listed marks
-	// copied has, by partition of its parent, the offset after the last copy that a pass has listed.
+	// copied has, by partition of its parent, the offset after the last copy listed by a pass.
 	copied map[int]int64
 
 	// These belong to a round.

@@ -78,8 +78,8 @@ func (p *Partition) settleBatch(
 	end = min(open.horizon, max(open.mark, open.q.From)+int64(size))
 	open.horizon = end
 
-	// Children skip a record that was redriven or restored. One that is gone or corrupt is passed as
-	// by a consumer.
+	// Children skip a record that was redriven or restored. One that is gone or corrupt is passed
+	// as by a consumer.
 	var copied, corrupt []int64
 	for m := range open.all {
 		if !c.Has(m.offset) {
