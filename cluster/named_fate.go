@@ -154,7 +154,7 @@ func (s *sighting) finalFate() (_ Fate, note string) {
 	case s.ending == ending.Deleted:
 		return FateDeleted, ""
 	case s.ending == ending.Acked && s.in.FanoutOnly:
-		return FateFinished, "handed to the topic's children, which run their own copies"
+		return FateFinished, "handed to the children, or acked before the topic became fanout-only"
 	case s.ending == ending.Acked:
 		return FateFinished, ""
 	}
@@ -184,6 +184,9 @@ func (f *finder) unfinishedJob(chain []*sighting) Job {
 		return last.as(FateUnknown, "it has died, and has no ID by which to follow it further")
 	case f.doubtful || f.start != nil || !f.hasEndings || chain[0].age > min(source.readBack(), source.intact()):
 		return last.as(FateUnknown, "it has died, but this search may have missed a redrive")
+	case source.intact() == always && !has(func(s *sighting) bool { return s.in == source }):
+		// The source has removed nothing, so the letter predates its purge, creation or restore.
+		return last.as(FateUnknown, "it has died, but "+source.Name+" has lost any record of a redrive")
 	case last.isLetter:
 		return last.as(FateDead, "its dead letter was acked, deleted or redriven to another topic")
 	}

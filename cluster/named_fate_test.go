@@ -60,7 +60,7 @@ func (s shop) expectEndedJobs() {
 	require.Equal(s.t, []cluster.Fate{cluster.FateDeleted}, fatesOf(s.search(cluster.FindRequest{Topic: "t", Key: []byte("k")})))
 }
 
-// A search used to infer from the lack of a dead letter that a job had finished. (MSG-10)
+// The lack of a dead letter does not mean that a job has finished. (MSG-10)
 func TestFateOutlivesTheDeadLetter(t *testing.T) {
 	link := func(s shop, name string, deliveries int) {
 		_, err := s.AlterTopic("t", engine.TopicPatch{DeadLetterTopic: &name, MaxDeliveries: &deliveries})
@@ -204,21 +204,34 @@ func TestJobThatIsRedrivenElsewhereIsNotFinished(t *testing.T) {
 
 // A job that has come back and finished can leave less of a trace than its death.
 func TestJobIsNotDeadIfItsReturnMayBeGone(t *testing.T) {
-	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
-		inShop(t, openShop(c, engine.TopicSpec{}), func(s shop) {
-			s.send("a")
-			s.settle("t", private.OpReject)
-			s.awaitLetter()
-			s.redrive()
-			s.settle("t", private.OpAck)
+	for name, lose := range map[string]func(shop){
+		"deleted after its ack": func(s shop) {
 			for _, deleteAcked := range []bool{true, false} {
 				_, err := s.AlterTopic("t", engine.TopicPatch{DeleteAcked: &deleteAcked})
-				require.NoError(t, err)
+				require.NoError(s.t, err)
 				s.Env().Sleep(time.Hour)
 			}
-			s.expect("a", cluster.FateUnknown)
+		},
+		"purged": func(s shop) {
+			_, err := s.PurgeTopic("t")
+			require.NoError(s.t, err)
+			s.Env().Sleep(time.Minute)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+				inShop(t, openShop(c, engine.TopicSpec{}), func(s shop) {
+					s.send("a")
+					s.settle("t", private.OpReject)
+					s.awaitLetter()
+					s.redrive()
+					s.settle("t", private.OpAck)
+					lose(s)
+					s.expect("a", cluster.FateUnknown)
+				})
+			})
 		})
-	})
+	}
 }
 
 func TestSearchThatRunsOutOfTimeIsContinued(t *testing.T) {
