@@ -112,6 +112,9 @@ func (a *app) backUp(ctx context.Context, c *backup.Cluster, dir string, keep in
 	if len(saved.Lacks) > 0 {
 		line += "; it lacks " + strings.Join(saved.Lacks, "; ")
 	}
+	if len(saved.Spared) > 0 {
+		line += "; --keep leaves " + strings.Join(saved.Spared, "; ")
+	}
 	return a.print("%s\n", printable(line))
 }
 

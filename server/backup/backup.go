@@ -24,6 +24,9 @@ type Summary struct {
 	Instant time.Time
 	// Lacks names what the cluster had and the backup has not.
 	Lacks []string
+	// Spared names the older backups of a series that may have the only copy of something, each with
+	// the reason.
+	Spared []string
 }
 
 var errRestoring = errors.New(`a restore of this cluster has not finished: run it again, ` +

@@ -170,3 +170,28 @@ func TestSeriesKeepsItsNewestBackups(t *testing.T) { // MSG-13
 	left := slices.DeleteFunc(entriesIn(t, dir), func(path string) bool { return strings.Contains(path, "/") })
 	require.Equal(t, []string{noBackup, filepath.Base(path), "by-hand"}, left)
 }
+
+func TestSeriesSparesWhatMayBeTheOnlyCopy(t *testing.T) { // MSG-13
+	r, dir := newRig(t, "jobs: {}"), t.TempDir()
+	next := func(r *rig) (name string, spared []string) {
+		c := r.cluster()
+		c.Wait = DefaultWait
+		path, saved, err := c.BackupToSeries(t.Context(), dir, 1)
+		require.NoError(t, err)
+		return filepath.Base(path), saved.Spared
+	}
+	r.produce("jobs", "a")
+	gained, _ := next(r)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, gained, "extra.jsonl"), nil, 0o600))
+	good, spared := next(r)
+	require.Equal(t, []string{gained + ", which has gained the file extra.jsonl"}, spared)
+
+	emptied := newRig(t, "")
+	next(emptied)
+	empty, spared := next(emptied)
+	require.Contains(t, spared, good+", which has only topics that this cluster lacks")
+	require.Equal(t, []string{gained, good, empty}, seriesIn(dir))
+
+	restored, _ := next(emptied.restore(filepath.Join(dir, good)))
+	require.Equal(t, []string{gained, restored}, seriesIn(dir))
+}
