@@ -47,11 +47,16 @@ func (c *Cluster) Restore(ctx context.Context, dir string) (Summary, error) {
 	if err := r.check(ctx); err != nil {
 		return Summary{}, fmt.Errorf("nothing was restored: %w", err)
 	}
-	if err := r.run(ctx); err != nil {
-		return Summary{}, fmt.Errorf("the restore has not finished, and the cluster refuses produces "+
-			`until it has; run it again to continue, or "narad restore --abandon": %w`, err)
+	err := r.run(ctx)
+	if err == nil {
+		return r.manifest.summary(), nil
 	}
-	return r.manifest.summary(), nil
+	if _, logErr := r.describeOnce(ctx, metastore.RestoreLog); logErr == errGone {
+		return Summary{}, fmt.Errorf("this run has failed, and no restore is under way; another may "+
+			"have finished it or given it up: %w", err)
+	}
+	return Summary{}, fmt.Errorf("the restore has not finished, and the cluster refuses produces "+
+		`until it has; run it again to continue, or "narad restore --abandon": %w`, err)
 }
 
 func (r *restore) run(ctx context.Context) error {

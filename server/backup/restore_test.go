@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
@@ -175,6 +176,19 @@ func TestRestoreOfABatchThatArrivesLate(t *testing.T) { // MSG-09
 			return
 		}
 	}
+}
+
+func TestRestoreThatAnotherRunHasFinished(t *testing.T) {
+	dir, _ := awkwardBackup(t)
+	r := newRig(t, "")
+	r.setIntercept(func(_ http.ResponseWriter, req *http.Request) bool {
+		if req.URL.Path == topicPath("plain")+"/restore" && req.URL.RawQuery == "" {
+			_, err := (&Cluster{Client: r.api, Wait: DefaultWait}).Restore(t.Context(), dir)
+			assert.NoError(t, err)
+		}
+		return false
+	})
+	require.ErrorContains(t, errorOf(r.cluster().Restore(t.Context(), dir)), "no restore is under way")
 }
 
 func TestRestoreLeavesATopicOfAnotherAlone(t *testing.T) { // MSG-09
