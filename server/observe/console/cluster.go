@@ -191,7 +191,6 @@ type clusterView struct {
 	members    []member
 	moves      []moveStatus
 	views      []private.TopicView
-	samples    int
 	assignment func(topic string, partition int32) metastore.Assignment
 	state      *metastore.State      // nil on a single node
 	groups     []cluster.GroupStatus // as their leaders report them
@@ -236,8 +235,19 @@ func (c *Console) withView(r *rounds, topic string, use func(*clusterView)) {
 		}
 		view.takesDeadLetters[v.Topic.DeadLetterTopic] = true
 	}
-	view.samples = len(own.Vitals.History.Accepted)
 	use(view)
+}
+
+// samples returns how many of the latest samples all members have, or only node if it is set. A
+// restart takes a member's samples with it, so a sum would be too low before those.
+func (c *clusterView) samples(node string) int {
+	n := rateSamples
+	for _, m := range c.members {
+		if m.current && (node == "" || node == m.ID) {
+			n = min(n, len(m.report.Vitals.History.Accepted))
+		}
+	}
+	return n
 }
 
 func (c *Console) viewOfPeers(peers *Cluster, r *rounds) *clusterView {

@@ -177,7 +177,7 @@ type (
 	status struct {
 		Self     string          `json:"self"`               // the node that responds
 		StepS    float64         `json:"step_s"`             // between samples
-		Samples  int             `json:"samples"`            // taken so far; a series may be shorter
+		Samples  int             `json:"samples"`            // that all nodes have; a series may be shorter
 		Problems health.Problems `json:"problems,omitempty"` // severe ones first
 		Totals   totalStatus     `json:"totals"`
 		Topics   topicsStatus    `json:"topics"`
@@ -209,7 +209,7 @@ func (c *Console) statusFor(q statusQuery, may rights) (s *status) {
 }
 
 func (c *Console) summarize(view *clusterView, q statusQuery, may rights) *status {
-	s := &status{Self: c.config.Node, StepS: rateStep.Seconds(), Samples: view.samples}
+	s := &status{Self: c.config.Node, StepS: rateStep.Seconds(), Samples: view.samples(q.node)}
 
 	readable := view.readable(may)
 	var all []topicStatus
@@ -225,6 +225,7 @@ func (c *Console) summarize(view *clusterView, q statusQuery, may rights) *statu
 			t.History = share.History
 			t.Parts = share.Parts
 		}
+		t.History = t.History.recent(max(s.Samples, 1))
 		s.Totals.addTopic(&t.topicStatus)
 		all = append(all, t.topicStatus)
 		if t.Name == q.topic {

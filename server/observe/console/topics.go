@@ -89,6 +89,12 @@ func (h *history) add(more history) {
 	h.Waiting.add(more.Waiting)
 }
 
+// recent returns at most the last n samples of each series.
+func (h history) recent(n int) history {
+	cut := func(s series) series { return s[max(len(s)-n, 0):] }
+	return history{In: cut(h.In), Acked: cut(h.Acked), Failed: cut(h.Failed), Waiting: cut(h.Waiting)}
+}
+
 type (
 	topicStatus struct {
 		Name     string `json:"name"`

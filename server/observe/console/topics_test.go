@@ -97,6 +97,28 @@ func TestClusterTotals(t *testing.T) {
 	require.Equal(t, "its owner is dead", c.topic(info, "").Parts[1].Note)
 }
 
+func TestChartsBeginAtTheLatestRestart(t *testing.T) {
+	info := metastore.Topic{Name: "orders", ID: "new", Partitions: 1}
+	node := func(id string, waiting series) member {
+		r := &nodeReport{Topics: map[string]topicReport{"orders": {ID: "new", History: history{Waiting: waiting}}}}
+		r.Vitals.History.Accepted = make(series, len(waiting))
+		m := member{report: r, current: true, at: time.Now()}
+		m.ID = id
+		return m
+	}
+	view := &clusterView{
+		members:    []member{node("a", series{5, 5, 5, 5}), node("restarted", series{7, 7})},
+		views:      []private.TopicView{{Topic: info}},
+		assignment: func(string, int32) metastore.Assignment { return metastore.Assignment{Owner: "a"} },
+	}
+	mayRead := func(action auth.Action, _, _ string) bool { return action == auth.Read }
+	for node, want := range map[string]series{"": {12, 12}, "a": {5, 5, 5, 5}} {
+		s := new(Console).summarize(view, statusQuery{node: node, order: "trouble", page: 1, size: 10}, mayRead)
+		require.Equal(t, want, s.Totals.History.Waiting)
+		require.Equal(t, len(want), s.Samples)
+	}
+}
+
 func TestConsumersOfASilentMemberAreNotCalledAbsent(t *testing.T) {
 	c := &clusterView{members: []member{{current: true}, {}}}
 	detail := &topicDetail{Parts: []partitionStatus{{figures: figures{Waiting: 1, AgeS: 60}}}}
