@@ -188,7 +188,7 @@ func (f *finder) unfinishedJob(chain []*sighting) Job {
 		// The source has removed nothing, so the letter predates its purge, creation or restore.
 		return last.as(FateUnknown, "it has died, but "+source.Name+" has lost any record of a redrive")
 	case last.isLetter:
-		return last.as(FateDead, "its dead letter was acked, deleted or redriven to another topic")
+		return last.as(FateDead, "its dead letter was acked or deleted, or has moved on to another topic")
 	}
 	return last.as(FateDead, "this search has not found its dead letter")
 }

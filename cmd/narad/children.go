@@ -78,10 +78,10 @@ first attach. These commands pass them on. A child that lags also gets again wha
 	f.StringVar(&remote, "remote", "", "name of the remote cluster to copy to")
 	f.StringVar(&remoteTopic, "remote-topic", "",
 		"name of the topic on the remote (default: the parent's name)")
-	f.StringVar(&from, "from", "attach", "first message to copy: attach (from now on), "+
+	f.StringVar(&from, "from", "attach", "first message to copy to a remote: attach (from now on), "+
 		"unconsumed or earliest")
 	f.IntVar(&lanes, "lanes", 1, "number of concurrent requests, 1 to 8")
-	f.BoolVar(&dryRun, "dry-run", false, "validate the request without attaching")
+	f.BoolVar(&dryRun, "dry-run", false, "with --remote, validate the request without attaching")
 	f.BoolVar(&force, "force", false, "attach even if the child has fewer copies than the parent")
 	return cmd
 }
