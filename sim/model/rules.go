@@ -25,8 +25,8 @@ func Classes() []Class { return []Class{Promise, Durability, Design} }
 // promises are the rules whose breach a client or an operator can see. INV-39 is one because its
 // check repeats the lost wake-up, so that no other could see the work that this has held up.
 var promises = strings.Fields(`
-	API-02 API-04 API-17 AVL-01 AVL-02 AVL-05 AVL-09 AVL-16 AVL-18 CON-15 CON-19 CON-50
-	FAN-08 FAN-16 INF-20 INF-23 INF-37 INV-01 INV-02 INV-05 INV-06 INV-07 INV-08 INV-09 INV-10
+	API-02 API-04 API-17 AVL-01 AVL-02 AVL-05 AVL-09 AVL-16 AVL-18 CON-15 CON-19 CON-50 FAN-08
+	FAN-16 FAN-17 INF-20 INF-23 INF-37 INV-01 INV-02 INV-05 INV-06 INV-07 INV-08 INV-09 INV-10
 	INV-15 INV-16 INV-17 INV-18 INV-22 INV-23 INV-24 INV-27 INV-28 INV-29 INV-30 INV-31 INV-33
 	INV-35 INV-36 INV-37 INV-39 LIM-01 LIM-02 LIM-05 LIM-07 LIM-09 LIM-10 MOV-01 MOV-09 MOV-16
 	MSG-01 MSG-02 MSG-03 MSG-04 MSG-06 MSG-10 MSG-11
