@@ -30,8 +30,8 @@ func (c coverage) vacuous() string {
 	case c.crashes() == 0:
 		return "nothing has crashed. Open and use the store inside T.CrashLoop."
 	case c.changes == 0:
-		return "the store has never written to the simulated disk. Give it a directory from the " +
-			"FS of the Env that CrashLoop passes, and use neither package os nor env.OS."
+		return "the store has never written to the simulated disk. Give it NewOS(e) or e.FS() " +
+			"for the Env that CrashLoop passes, and use neither package os nor env.OS."
 	case c.written > 0 && c.read == 0:
 		return "the store has never read a file. Begin each boot by recovering it, and " +
 			"comparing what it has with what it had confirmed."

@@ -6,7 +6,7 @@
 //		storetest.Run(t, storetest.Options{}, func(t *storetest.T) {
 //			var confirmed []string // outlives the crashes
 //			t.CrashLoop(func(e *env.Env) {
-//				… open the store in e.FS(), and check that it has what was confirmed …
+//				… open the store on storetest.NewOS(e), and check that it has what was confirmed …
 //				for t.More() {
 //					… change it, and then add to confirmed …
 //				}
@@ -14,8 +14,10 @@
 //		})
 //	}
 //
-// The code must take its files, tasks, locks, time and randomness from the [env.Env], for which it
-// gets [env.OS] in production. Package vfs says what a power loss may undo.
+// The code must take its files from an [OS], which stands in for package os, or from [env.Env.FS].
+// Package vfs says what a power loss may undo. Any tasks, waits and time must come from the
+// [env.Env], for which the code gets [env.OS] in production. A store that starts goroutines of its
+// own cannot be simulated; "narad-sim crash" tests it unchanged.
 //
 // The package adds two flags to the test binary:
 //

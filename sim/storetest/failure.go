@@ -52,7 +52,8 @@ func (r *run) checkAlive() {
 func (r *run) checkTask() {
 	if stackRoot() != r.root {
 		r.abandon(&failure{text: "A goroutine that the simulator does not control has used the run. " +
-			"Start tasks with Env.Go, and\ntimers with Env.AfterFunc.\n\n" + userFrames(stacks(false))})
+			"Start tasks with Env.Go, and\ntimers with Env.AfterFunc. If you cannot change the store, " +
+			"test it with \"narad-sim crash\".\n\n" + userFrames(stacks(false))})
 	}
 }
 
@@ -181,7 +182,8 @@ func difference(a, b result) string {
 	text := fmt.Sprintf("is not deterministic. It ran twice, and the runs part after this:\n\n%v\n"+
 		"first run:   %s\nsecond run:  %s\n\n"+
 		"Look for the order of a map, for time.Now and package rand (use Env.Time, T.Choose or\n"+
-		"Env.Stream), for real files or goroutines, and for variables that outlive the body.",
+		"Env.Stream), for crypto/rand (begin the body with cryptotest.SetGlobalRandom), for real\n"+
+		"files or goroutines, and for variables that outlive the body.",
 		a.story[:same], first, second)
 	for _, r := range []result{a, b} {
 		if r.failure != nil {

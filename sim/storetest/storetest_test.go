@@ -184,7 +184,7 @@ func TestMistakesAreNamed(t *testing.T) {
 				synced.Go(func() { dir.Sync() })
 				synced.Wait()
 			}),
-			[]string{"Start tasks with Env.Go", "storetest_test.go:", "replay=1"},
+			[]string{"Start tasks with Env.Go", "narad-sim crash", "storetest_test.go:", "replay=1"},
 		},
 		"real time": {
 			safeBut(func(_ *T, _ *env.Env, dir vfs.Dir) {

@@ -4,11 +4,9 @@ package store
 
 import (
 	"encoding/binary"
-	"errors"
 	"hash/crc32"
-	"io/fs"
-
-	"narad/env/vfs"
+	"io"
+	"os"
 )
 
 // The planted bugs. Set one to false to fix it.
@@ -17,28 +15,31 @@ const (
 	skipRecoverySync  = true
 )
 
-const (
-	fileName   = "log"
-	maxBytes   = 1 << 30
-	headerSize = 8 // a checksum of all that follows it, and the record's length
-)
+const headerSize = 8 // a checksum of all that follows it, and the record's length
 
-// Log is a file of records. It is not safe for concurrent use.
-type Log struct {
-	file vfs.File
-	end  int64
+// File is what the log needs of an [os.File].
+type File interface {
+	io.ReadWriteCloser
+	Sync() error
+	Truncate(size int64) error
 }
 
-// Open opens or creates the log in dir, and returns its records, all of which are durable.
-func Open(dir vfs.Dir) (*Log, []string, error) {
-	file, err := dir.Open(fileName)
-	if errors.Is(err, fs.ErrNotExist) {
-		file, err = dir.Create(fileName)
-	}
+// Log is a file of records. It is not safe for concurrent use.
+type Log struct{ file File }
+
+// Open opens or creates the log in the working directory, and returns its records, all of which
+// are durable. In production, openFile is [os.OpenFile].
+func Open[F File](openFile func(string, int, os.FileMode) (F, error)) (*Log, []string, error) {
+	dir, err := openFile(".", os.O_RDONLY, 0)
 	if err != nil {
 		return nil, nil, err
 	}
-	l := &Log{file: file}
+	defer dir.Close()
+	file, err := openFile("log", os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return nil, nil, err
+	}
+	l := &Log{file}
 	records, err := l.recover(dir)
 	if err != nil {
 		file.Close()
@@ -48,27 +49,28 @@ func Open(dir vfs.Dir) (*Log, []string, error) {
 }
 
 // recover reads the records, and cuts off a torn one at the end.
-func (l *Log) recover(dir vfs.Dir) (records []string, err error) {
+func (l *Log) recover(dir File) (records []string, err error) {
 	if !skipDirectorySync {
 		// A process that has crashed may have created the file, so this is needed every time.
 		if err := dir.Sync(); err != nil {
 			return nil, err
 		}
 	}
-	data, err := vfs.ReadFile(dir, fileName, maxBytes)
+	data, err := io.ReadAll(l.file)
 	if err != nil {
 		return nil, err
 	}
+	var end int64
 	for len(data) >= headerSize {
 		size := headerSize + int64(binary.BigEndian.Uint32(data[4:]))
 		if size > int64(len(data)) || crc32.ChecksumIEEE(data[4:size]) != binary.BigEndian.Uint32(data) {
 			break
 		}
 		records = append(records, string(data[headerSize:size]))
-		data, l.end = data[size:], l.end+size
+		data, end = data[size:], end+size
 	}
 	if len(data) > 0 {
-		if err := l.file.Truncate(l.end); err != nil {
+		if err := l.file.Truncate(end); err != nil {
 			return nil, err
 		}
 	}
@@ -84,10 +86,9 @@ func (l *Log) Append(record string) error {
 	binary.BigEndian.PutUint32(b[4:], uint32(len(record)))
 	b = append(b, record...)
 	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[4:]))
-	if _, err := l.file.WriteAt(b, l.end); err != nil {
+	if _, err := l.file.Write(b); err != nil {
 		return err
 	}
-	l.end += int64(len(b))
 	return l.file.Sync()
 }
 

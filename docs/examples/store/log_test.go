@@ -1,24 +1,23 @@
 package store
 
 import (
+	"crypto/rand"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"testing/cryptotest"
 
 	"narad/env"
 	"narad/sim/storetest"
 )
 
-func TestLog(t *testing.T) {
-	storetest.Run(t, storetest.Options{}, func(t *storetest.T) {
+func TestLog(test *testing.T) {
+	storetest.Run(test, storetest.Options{}, func(t *storetest.T) {
+		cryptotest.SetGlobalRandom(test, uint64(t.Choose(1<<30)))
 		var promised []string // what the log has called durable; it outlives the crashes
 		t.CrashLoop(func(e *env.Env) {
-			dir, err := e.FS().OpenRoot("data", true)
-			if err != nil {
-				t.Fatal(err)
-			}
-			log, records, err := Open(dir)
+			log, records, err := Open(storetest.NewOS(e).OpenFile)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -31,7 +30,7 @@ func TestLog(t *testing.T) {
 			promised = records
 
 			for t.More() {
-				record := fmt.Sprint("r", len(promised), strings.Repeat(".", t.Choose(700)))
+				record := fmt.Sprint("r", len(promised), strings.Repeat(rand.Text(), t.Choose(28)))
 				if err := log.Append(record); err != nil {
 					t.Fatal(err)
 				}
