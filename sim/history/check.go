@@ -94,10 +94,11 @@ type checker struct {
 	inOrder  []*topic
 	messages []*message
 	copies   []*storedCopy
-	batched  map[*Call]int // see indexOf
-	severe   []*Fault      // see faultsBesideStalls
-	latest   time.Duration // the Start of the last call or fault
-	clocks   []era         // nil without a schedule
+	batched  map[*Call]int       // see indexOf
+	severe   []*Fault            // see faultsBesideStalls
+	troubles map[*topic]troubles // see troublesOf; nil has those of all topics
+	latest   time.Duration       // the Start of the last call or fault
+	clocks   []era               // nil without a schedule
 	verdict  Verdict
 }
 
@@ -183,7 +184,7 @@ func newChecker(h *History) *checker {
 			m.produces = append(m.produces, call)
 			m.sent, m.delay = min(m.sent, call.Start), min(m.delay, call.Delay)
 		case call.Op == Deliver:
-			deliveries = append(deliveries, call)
+			deliveries, t.hasOffsets = append(deliveries, call), t.hasOffsets || call.Offset != 0
 		case call.Op == Consume:
 			t.consumes = append(t.consumes, call)
 		case call.Op == Find:
@@ -239,9 +240,22 @@ func (c *checker) faultsBesideStalls() []*Fault {
 	return c.severe
 }
 
-// countUndrained counts a message that no drain has looked for, unless it is no longer owed. A
-// waiver that begins only after the history, as that of a long retention does, covers nothing.
+// troublesOf returns the times at which no deadline holds in t.
+func (c *checker) troublesOf(t *topic) troubles {
+	if c.troubles == nil {
+		c.troubles = map[*topic]troubles{nil: troublesOf(c.Faults)}
+	}
+	if _, found := c.troubles[t]; !found {
+		c.troubles[t] = c.troubles[nil].of(t)
+	}
+	return c.troubles[t]
+}
+
+// countUndrained counts a message that no drain has looked for. It is still owed unless it was
+// settled or a waiver covers it. One that begins only after the history, as that of a long
+// retention does, covers nothing.
 func (c *checker) countUndrained(r ruling, settled time.Duration) {
+	c.skip(NoLoss, lacksDrain)
 	if settled == Never && r.void > c.latest {
 		c.verdict.Undrained++
 	}

@@ -36,9 +36,7 @@ func (c *checker) checkAnswers() {
 			case Absent:
 				a.checkNotOpen(sharing)
 			case Untold:
-				if !removals[m.name] {
-					a.checkUntold()
-				}
+				a.checkUntold(removals[m.name])
 			}
 		}
 	}
@@ -151,7 +149,11 @@ func (a answer) checkNotReturned() {
 		isBrief := f.Kind == Stall && f.End-f.Start < longStall && len(f.Partitions) == 0
 		return !isBrief && f.Start <= a.find.End && f.End+remeasuredAfter >= a.message.sent
 	}
-	if returns > 0 && !a.mayHaveFailedForGood() && !slices.ContainsFunc(a.Faults, mayDouble) {
+	switch {
+	case returns == 0:
+	case a.mayHaveFailedForGood() || slices.ContainsFunc(a.Faults, mayDouble):
+		a.skip(RightAnswers, lacksFate)
+	default:
 		a.require(returns < deaths, "was called dead, although it had been redriven")
 	}
 }
@@ -172,26 +174,34 @@ func (a answer) checkNotAcked() {
 // It leaves out one that may have been dropped as a duplicate.
 func (a answer) checkNotOpen(sharing map[string]int) {
 	for _, p := range a.message.produces {
-		isOwed := p.Outcome == OK && p.End < a.find.Start && p.Topic == a.topic.name && sharing[p.ID] <= 1
-		if isOwed && !a.find.Partial {
+		switch {
+		case p.Outcome != OK || p.End >= a.find.Start || p.Topic != a.topic.name:
+			continue
+		case a.find.Partial:
+			a.skip(RightAnswers, lacksSearch)
+		case sharing[p.ID] > 1:
+			a.skip(RightAnswers, lacksFate)
+		default:
 			mayHaveLeft := a.ackedFrom() <= a.find.End || a.mayBeRemoved() || a.mayHaveDied()
 			a.requireUnless(a.mayBeLost(a.topic, a.message, p), mayHaveLeft,
 				"was open, but a search that reported no gap has not found it")
-			return
 		}
+		return
 	}
 }
 
 // checkUntold checks that a search knows of an ordinary ack. The guarantees list when it may not.
-func (a answer) checkUntold() {
+func (a answer) checkUntold(mayBeRemoved bool) {
 	isAcked := slices.ContainsFunc(a.leases(), func(l *lease) bool { return a.earlierAck(l) != nil })
 	mayBeGone := slices.ContainsFunc(a.topic.during(a.message.sent, a.find.End), func(v Topic) bool {
 		return v.DeleteAcked || (v.Retention > 0 && a.message.sent+v.Retention <= a.find.End)
 	})
-	isDamaged := a.mayRestoreBy(a.find.End) || slices.ContainsFunc(a.Faults, func(f Fault) bool {
-		return f.Kind == CorruptState && f.Start <= a.find.End
-	})
-	if isAcked && !a.find.Partial && !mayBeGone && !isDamaged && !a.mayHaveDied() {
+	switch {
+	case a.find.Partial:
+		a.skip(RightAnswers, lacksSearch)
+	case !isAcked || mayBeRemoved || mayBeGone || a.mayBeDamagedBy(a.find.End) || a.mayHaveDied():
+		a.skip(RightAnswers, lacksFate)
+	default:
 		a.require(false, "was called unknown, although a worker had acked it")
 	}
 }

@@ -254,7 +254,8 @@ func (c *checker) appendSteps(steps []*step, l *lease) []*step {
 			if call.Op == Nack && call.Backoff {
 				backoff = l.copy.topic.backoff(d.Count, l.granted, call.latestEffect())
 			}
-			if l.mayForgive(call) {
+			if backoff > 0 && l.mayForgive(call) {
+				c.skip(BackoffHolds, lacksIsolation)
 				backoff = 0
 			}
 			st = c.newStep(l, call, BackoffHolds, backoff)
@@ -360,11 +361,12 @@ func (c *checker) checkEnded(st *step, ended *Call, expired time.Duration) {
 	})
 	expired += c.Slack + drift(expired-l.granted)
 	isLate := st.Start > expired && !revivable
-	if ended == nil && !isLate && len(l.copy.leases) == 1 && len(l.calls) == 1 {
+	if ended == nil && st.Start <= expired && len(l.copy.leases) == 1 && len(l.calls) == 1 {
 		return // nothing else can have ended it
 	}
 
 	claim := st.endClaim(ended)
+	claim.lacks = lacksLeaseEnd.when(revivable)
 	r := c.rule(claim)
 	st.mayBeStale = r.void <= st.End
 	switch {
@@ -377,6 +379,8 @@ func (c *checker) checkEnded(st *step, ended *Call, expired time.Duration) {
 			c.report(claim, "INV-06", st.End, "got a successful %s at least %v after its lease had expired",
 				st.Op, claim.overdue)
 		}
+	case st.Start > expired:
+		c.skip(LeaseEnds, lacksLeaseEnd)
 	}
 }
 

@@ -68,7 +68,8 @@ func (c *checker) checkLimits() {
 		for _, l := range k.leases {
 			d, claim := l.delivery, l.claim(WithinLimits, l.delivery)
 			r := c.rule(claim)
-			if slices.ContainsFunc(periods[k.topic], l.isWithin) {
+			if l.mayBeLimited() {
+				claim.lacks = l.lacksForLimits(periods[k.topic])
 				c.count(claim, r, max(d.End+1, l.liveUntil), false)
 			}
 			if r.void <= d.End {
@@ -107,6 +108,32 @@ func (c *checker) checkLimits() {
 			}
 		}
 	}
+}
+
+// binding returns the limits that apply to a delivery.
+func (l Limits) binding(d *Call) Limits {
+	if d.Key == "" {
+		l.KeyConcurrency, l.KeyRate = 0, 0
+	}
+	l.Burst = 0
+	return l
+}
+
+func (l *lease) mayBeLimited() bool {
+	return slices.ContainsFunc(l.copy.topic.during(l.granted, l.delivery.End), func(v Topic) bool {
+		return v.binding(l.delivery) != Limits{}
+	})
+}
+
+// lacksForLimits says what keeps l from being held against the limits that it has met.
+func (l *lease) lacksForLimits(periods []period) lack {
+	i := slices.IndexFunc(periods, l.isWithin)
+	if i < 0 {
+		return lacksLimit
+	}
+	limits := periods[i].binding(l.delivery)
+	hasConcurrency := limits.Concurrency > 0 || limits.KeyConcurrency > 0
+	return lacksLiveLease.when(hasConcurrency && l.liveUntil <= l.delivery.End)
 }
 
 func (l *lease) isExcused() bool { return l.excuse != nil }

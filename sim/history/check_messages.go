@@ -93,14 +93,18 @@ func (c *checker) checkDelay(k *storedCopy) {
 // checkStoredOnce checks that the topics that m was produced to have no more copies than produces.
 func (c *checker) checkStoredOnce(m *message) {
 	for i, k := range m.copies {
-		if !slices.ContainsFunc(m.copies[:i], func(other *storedCopy) bool { return other.topic == k.topic }) {
-			c.checkCopiesIn(k.topic, m)
-			c.checkChildCopies(k)
+		isSameTopic := func(other *storedCopy) bool { return other.topic == k.topic }
+		if slices.ContainsFunc(m.copies[:i], isSameTopic) {
+			continue
+		}
+		if !c.checkCopiesIn(k.topic, m) && !c.checkChildCopies(k) {
+			c.skip(StoredOnce, lacksSource)
 		}
 	}
 }
 
-func (c *checker) checkCopiesIn(t *topic, m *message) {
+// checkCopiesIn does nothing, and returns false, unless only produces have brought m to t.
+func (c *checker) checkCopiesIn(t *topic, m *message) bool {
 	produces, id := 0, ""
 	for _, p := range m.produces {
 		switch {
@@ -112,11 +116,11 @@ func (c *checker) checkCopiesIn(t *topic, m *message) {
 				id = ""
 			}
 		case slices.Contains(c.topics[p.Topic].reach, t):
-			return // it may also have come as a dead letter or a child's copy
+			return false // it may also have come as a dead letter or a child's copy
 		}
 	}
 	if produces == 0 {
-		return
+		return false
 	}
 
 	var last *storedCopy
@@ -133,16 +137,23 @@ func (c *checker) checkCopiesIn(t *topic, m *message) {
 	}
 	seen := last.first().End
 	rule, allowed := "INV-15", produces
-	if produces > 1 && id != "" && c.recognizesRepeats(t, m.sent, seen) {
+	isRepeated := produces > 1 && id != ""
+	if isRepeated && c.recognizesRepeats(t, m.sent, seen) {
 		rule, allowed = "RTY-12", 1
 	}
 
 	claim := last.leases[0].claim(StoredOnce, last.first())
 	claim.partition, claim.incarnation = anyPartition, m.incarnationIn(t)
 	claim.from, claim.to = m.sent, m.sent
+	claim.lacks = lacksWindow.when(isRepeated && allowed > 1 && copies <= allowed)
 	switch {
 	case copies > allowed && inLastPartition <= allowed && id == "": // an ID is never rerouted
-		claim.clause, claim.to = OtherPartition, seen
+		claim.clause, claim.to = OtherPartition, min(seen, c.dispatchedBy(t, m))
+		// Damage can keep a partition unavailable for any time, and so can an outage that is not
+		// recorded.
+		if c.Complete && !c.mayBeDamagedBy(seen) {
+			claim.stored = m.storedAgainFrom(t)
+		}
 	case allowed < produces && copies <= produces && inLastPartition == copies:
 		claim.clause, claim.partition = RepeatedID, last.first().Partition
 	}
@@ -150,6 +161,35 @@ func (c *checker) checkCopiesIn(t *topic, m *message) {
 		c.report(claim, rule, seen, "was delivered from %d stored copies, although its produces allow %d",
 			copies, allowed)
 	}
+	return true
+}
+
+// dispatchedWithin is how long a node without faults may take to commit an accepted message to its
+// partition, and to store a checkpoint that says so.
+const dispatchedWithin = 5 * time.Second
+
+// dispatchedBy returns the time after which no node can send m to a partition of t, or Never.
+func (c *checker) dispatchedBy(t *topic, m *message) time.Duration {
+	if !c.Complete {
+		return Never
+	}
+	accepted := m.sent
+	for _, p := range m.produces {
+		accepted = max(accepted, p.latestEffect())
+	}
+	return c.troublesOf(t).all.firstGap(accepted, dispatchedWithin+c.Slack)
+}
+
+// storedAgainFrom returns the earliest time at which t may have had two copies of m. It needs two.
+func (m *message) storedAgainFrom(t *topic) time.Duration {
+	var times []time.Duration
+	for _, k := range m.copies {
+		if k.topic == t {
+			times = append(times, k.first().Stored)
+		}
+	}
+	slices.Sort(times)
+	return times[1]
 }
 
 // recognizesRepeats reports whether t must drop a repeat of an ID between two times. The window is
@@ -284,6 +324,13 @@ func (c *checker) mayRestoreBy(at time.Duration) bool {
 	})
 }
 
+// mayBeDamagedBy is like mayRestoreBy, and includes damage to the files of acks.
+func (c *checker) mayBeDamagedBy(at time.Duration) bool {
+	return c.mayRestoreBy(at) || slices.ContainsFunc(c.faultsBesideStalls(), func(f *Fault) bool {
+		return f.Kind == CorruptState && f.Start <= at
+	})
+}
+
 // checkOwed checks that t has delivered m, which p has produced, until it or one of its kin was
 // settled there or as a dead letter, or handed on to its children.
 func (c *checker) checkOwed(t *topic, m *message, p *Call, kin kin, lost func(*claim, *Call)) {
@@ -311,8 +358,9 @@ func (c *checker) checkOwed(t *topic, m *message, p *Call, kin kin, lost func(*c
 	if unread(t) {
 		if r.waiver != nil && r.waiver.Row == rowPurge { // nobody can drain a deleted topic
 			c.count(claim, r, settled, settled == Never)
+		} else {
+			c.countUndrained(r, settled)
 		}
-		c.countUndrained(r, settled)
 		return
 	}
 	if settled == Never && r.void > t.drained && m.mayHaveDiedIn(t) && slices.ContainsFunc(t.letters, unread) {

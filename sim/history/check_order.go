@@ -24,8 +24,10 @@ type keyID struct {
 // queued is a stored copy in the queue of its key.
 type queued struct {
 	*storedCopy
-	// accepted is the time by which it was certainly stored, or Never.
-	accepted time.Duration
+	// produce has brought its message to the topic, or is nil if it came in another way. isFirst
+	// says that no earlier copy can have been stored, so that its place is that of the message.
+	produce *Call
+	isFirst bool
 	// leaves is the time from which it may have left the queue without an ack: as a dead letter, by
 	// an operator's hand, or under a waiver.
 	leaves time.Duration
@@ -40,7 +42,10 @@ func (c *checker) checkOrder() {
 		if l.kind != Ordered || l.delivery.Key == "" {
 			continue
 		}
-		id := keyID{topic: k.topic, key: l.delivery.Key, incarnation: l.delivery.Incarnation}
+		id := keyID{topic: k.topic, key: l.delivery.Key}
+		if len(k.topic.purges) > 0 {
+			id.incarnation = l.delivery.Incarnation
+		}
 		claim := l.claim(InOrder, l.delivery)
 		claim.from, claim.to = m.sent, m.sent
 		r := c.rule(claim)
@@ -53,19 +58,22 @@ func (c *checker) checkOrder() {
 			c.count(claim, r, Never, slices.ContainsFunc(m.produces[:min(len(m.produces), 1)], isOvertaken))
 			continue
 		}
-		c.count(claim, r, k.last().End, false)
 
-		q := queued{storedCopy: k, accepted: Never, leaves: m.mayDieFrom(k.topic)}
-		if p := c.orderedProduce(m, k.topic); p != nil {
+		q := queued{storedCopy: k, produce: c.orderedProduce(m, k.topic), leaves: m.mayDieFrom(k.topic)}
+		if p := q.produce; p != nil {
 			lost := min(c.mayBeLost(k.topic, m, p).void, c.handedOnFrom(k.topic, m, p))
-			q.accepted, q.leaves = c.acceptance(k, p, lost), min(q.leaves, lost)
-			if p.Topic != k.topic.name {
-				id.from = m.incarnationIn(c.topics[p.Topic])
+			q.isFirst, q.leaves = k.isFirstCopy(p, lost), min(q.leaves, lost)
+			if source := c.topics[p.Topic]; source != k.topic && len(source.purges) > 0 {
+				id.from = m.incarnationIn(source)
+				claim.lacks = lacksIncarnation.when(id.from == "")
 			}
 		} else {
-			claim.promise = NoLoss
-			q.leaves = min(q.leaves, c.rule(claim).void)
+			kept := *claim
+			kept.promise = NoLoss
+			q.leaves = min(q.leaves, c.rule(&kept).void)
 		}
+		claim.lacks = cmp.Or(claim.lacks, q.lacks())
+		c.count(claim, r, k.last().End, false)
 		for _, action := range m.actions {
 			if action.Topic == k.topic.name && action.Op != Run {
 				q.leaves = min(q.leaves, action.Start)
@@ -110,9 +118,9 @@ func (c *checker) orderedProduce(m *message, t *topic) (found *Call) {
 	return found
 }
 
-// acceptance returns the time by which p had stored k, or Never if k may be a later copy. The
-// copy that p has stored may be missing from the time lost on.
-func (c *checker) acceptance(k *storedCopy, p *Call, lost time.Duration) time.Duration {
+// isFirstCopy reports whether k is certainly the first copy that its topic has stored of the message
+// that p has produced. An earlier one may be missing from the time lost on, as after a purge.
+func (k *storedCopy) isFirstCopy(p *Call, lost time.Duration) bool {
 	m := k.message
 	isEarlier := func(other *storedCopy) bool {
 		return other.topic == k.topic && other.first().Offset < k.first().Offset
@@ -120,37 +128,54 @@ func (c *checker) acceptance(k *storedCopy, p *Call, lost time.Duration) time.Du
 	redriven := m.mayHaveDiedIn(k.topic) && slices.ContainsFunc(k.topic.letters, func(dead *topic) bool {
 		return len(dead.redrives) > 0
 	})
-	mayBeMissing := lost <= k.first().End || m.incarnationIn(c.topics[p.Topic]) == ""
+	mayBeMissing := lost <= k.first().End
 	if p.Topic != k.topic.name { // a child that was not attached yet gets a repeat instead
 		isUnlinked := func(v Topic) bool { return v.Parent != p.Topic }
-		mayBeMissing = mayBeMissing || slices.ContainsFunc(k.topic.during(p.Start, k.first().End), isUnlinked)
+		mayBeMissing = mayBeMissing || slices.ContainsFunc(k.topic.during(m.sent, k.first().End), isUnlinked)
 	}
 	retried := len(m.produces) > 1 && mayBeMissing
-	if p.Outcome != OK || redriven || retried || slices.ContainsFunc(m.copies, isEarlier) {
-		return Never
+	return !redriven && !retried && !slices.ContainsFunc(m.copies, isEarlier)
+}
+
+// lacks says what keeps q's place in its queue from being judged. Its turns are judged regardless.
+func (q *queued) lacks() lack {
+	switch {
+	case q.produce == nil:
+		return lacksSource
+	case !q.isFirst:
+		return lacksFirstCopy
 	}
-	return p.End
+	return lacksAcceptance.when(q.produce.Outcome != OK)
 }
 
 // checkAcceptedOrder checks that no message is stored behind one that was sent after it was
 // accepted, or that followed it in its batch.
 func (c *checker) checkAcceptedOrder(queue []queued) {
+	type batched struct {
+		*message
+		index int // of its produce
+	}
 	var lastSent *message
-	inBatch := map[int]queued{} // the latest message so far whose first produce was in each batch
+	furthest := map[int]batched{} // the message so far that came latest in each batch
 	for _, q := range queue {
 		m := q.message
 		if len(m.produces) == 0 {
 			continue
 		}
 		var overtaker *message
-		if lastSent != nil && q.accepted < lastSent.sent {
+		if q.isFirst && lastSent != nil && q.produce.Outcome == OK && q.produce.End < lastSent.sent {
 			overtaker = lastSent
 		}
-		if batch := m.produces[0].Batch; batch != 0 && q.accepted < Never {
-			if ahead, found := inBatch[batch]; found && c.alwaysFollows(ahead.message, m) {
+		for _, p := range m.produces {
+			if p.Batch == 0 || p.Outcome == Refused || q.produce == nil {
+				continue
+			}
+			switch ahead := furthest[p.Batch]; {
+			case ahead.message == nil || ahead.index < c.indexOf(p):
+				furthest[p.Batch] = batched{m, c.indexOf(p)}
+			case q.isFirst && c.alwaysFollows(ahead.message, m):
 				overtaker = ahead.message
 			}
-			inBatch[batch] = q
 		}
 		if overtaker != nil {
 			claim := q.leases[0].claim(InOrder, q.first())
@@ -170,7 +195,7 @@ func (c *checker) alwaysFollows(m, first *message) bool {
 	for _, p := range m.produces {
 		precedes := func(other *Call) bool {
 			sameBatch := p.Batch != 0 && other.Batch == p.Batch && c.indexOf(other) < c.indexOf(p)
-			return sameBatch || other.Outcome == OK && other.End < p.Start
+			return sameBatch && other.Outcome != Refused || other.Outcome == OK && other.End < p.Start
 		}
 		if p.Outcome != Refused && !slices.ContainsFunc(first.produces, precedes) {
 			return false

@@ -13,7 +13,7 @@ import (
 func (c *checker) checkPlace(k *storedCopy) {
 	d := k.first()
 	earlier := k.topic.stored[place{d.Partition, d.Offset}][0]
-	if earlier.message == k.message || d.Offset == 0 { // a recorder may leave all offsets out
+	if earlier.message == k.message || !k.topic.hasOffsets {
 		return
 	}
 	for _, one := range []*storedCopy{earlier, k} {
@@ -30,17 +30,17 @@ func (c *checker) checkPlace(k *storedCopy) {
 }
 
 // checkChildCopies checks the copies of a message in first's topic, if all its produces went to
-// that topic's parent.
-func (c *checker) checkChildCopies(first *storedCopy) {
+// that topic's parent. It reports whether they did.
+func (c *checker) checkChildCopies(first *storedCopy) bool {
 	child, m := first.topic, first.message
 	parent, asked, isOnlyLink := c.linkOf(child)
 	if !isOnlyLink || len(parent.letters) > 1 && slices.Contains(parent.letters, child) {
-		return
+		return false
 	}
 	produces, isOwed := 0, false
 	for _, p := range m.produces {
 		if p.Topic != parent.name {
-			return
+			return false
 		}
 		if p.Outcome != Refused {
 			produces, isOwed = produces+1, isOwed || p.latestEffect() >= asked
@@ -77,6 +77,7 @@ func (c *checker) checkChildCopies(first *storedCopy) {
 		c.report(own, "REP-07", seen, "was delivered from %d stored copies, although its produces to %s allow %d",
 			copies, parent.name, produces)
 	}
+	return true
 }
 
 // linkOf returns child's parent and the earliest time of the attach. It reports false unless child

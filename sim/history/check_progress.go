@@ -34,15 +34,12 @@ const (
 // checkProgress must follow checkCopy.
 func (c *checker) checkProgress() {
 	if !c.Complete {
+		for range c.copies { // any may have been late
+			c.skip(Progress, lacksCompletion)
+		}
 		return
 	}
-	shared := troublesOf(c.Faults)
-	purges, produces := map[*topic][]*Call{}, map[*topic][]sizedProduce{}
-	for i := range c.Calls {
-		if call := &c.Calls[i]; call.Op == Purge && call.Outcome != Refused {
-			purges[c.topics[call.Topic]] = append(purges[c.topics[call.Topic]], call)
-		}
-	}
+	produces := map[*topic][]sizedProduce{}
 	for _, m := range c.messages {
 		for _, p := range m.produces {
 			produces[c.topics[p.Topic]] = append(produces[c.topics[p.Topic]], sizedProduce{p, m})
@@ -53,10 +50,10 @@ func (c *checker) checkProgress() {
 		copies[k.topic] = append(copies[k.topic], k)
 	}
 	for _, t := range c.inOrder {
-		own := shared.of(t, purges[t])
-		c.checkRefusals(t, produces[t], own, purges[t])
+		own := c.troublesOf(t)
+		c.checkRefusals(t, produces[t], own)
 		if len(t.consumes) > 0 {
-			c.checkWaits(t, copies[t], own, purges)
+			c.checkWaits(t, copies[t], own)
 		}
 	}
 }
@@ -75,11 +72,11 @@ func (c *checker) countProgress(calm, heldUp bool) {
 }
 
 // checkRefusals checks that no node has gone on refusing the produces to t without a reason.
-func (c *checker) checkRefusals(t *topic, produces []sizedProduce, own troubles, purges []*Call) {
+func (c *checker) checkRefusals(t *topic, produces []sizedProduce, own troubles) {
 	slices.SortStableFunc(produces, func(a, b sizedProduce) int { return byEnd(a.Call, b.Call) })
 	since := map[string]time.Duration{} // by node: the first refusal after the last success
 	for i, p := range produces {
-		refused := p.Unavailable || p.TopicFull && c.hasRoom(t, produces[:i], p.Call, purges)
+		refused := p.Unavailable || p.TopicFull && c.hasRoom(t, produces[:i], p.Call)
 		if !refused && p.Outcome != OK {
 			continue
 		}
@@ -105,7 +102,8 @@ func (c *checker) checkRefusals(t *topic, produces []sizedProduce, own troubles,
 
 // hasRoom reports whether a purge has certainly taken t below its size limit by the time of p.
 // earlier has t's produces before p, by End. checkRefusal judges a topic that was never full.
-func (c *checker) hasRoom(t *topic, earlier []sizedProduce, p *Call, purges []*Call) bool {
+func (c *checker) hasRoom(t *topic, earlier []sizedProduce, p *Call) bool {
+	purges := t.purges
 	isSource := func(other *topic) bool { return other != t && slices.Contains(other.reach, t) }
 	i := slices.IndexFunc(purges, func(purge *Call) bool { return purge.Start > p.Start })
 	if i < 0 {
@@ -147,8 +145,9 @@ type waitChecker struct {
 	topic  *topic
 	own    troubles
 	unseen spans
-	purges map[*topic][]*Call
-	leases []*lease // by the End of their deliveries
+	// untimed are the times at which a copy may have been due without an offer that says so.
+	untimed spans
+	leases  []*lease // by the End of their deliveries
 
 	// At the current stall, these have the leases that may be live, the offers that are open, and
 	// the highest offset that each partition has delivered.
@@ -162,9 +161,9 @@ type liveLease struct {
 	until time.Duration
 }
 
-func (c *checker) checkWaits(t *topic, copies []*storedCopy, own troubles, purges map[*topic][]*Call) {
+func (c *checker) checkWaits(t *topic, copies []*storedCopy, own troubles) {
 	w := &waitChecker{
-		checker: c, topic: t, own: own, unseen: c.unseenLeases(t, own), purges: purges, highest: map[int]int64{},
+		checker: c, topic: t, own: own, unseen: c.unseenLeases(t, own), highest: map[int]int64{},
 	}
 	for _, k := range copies {
 		w.leases = append(w.leases, k.leases...)
@@ -244,7 +243,14 @@ func (w *waitChecker) checkStall(s stall, since time.Duration) bool {
 			late, since = o, since-interval
 		}
 	}
-	w.countProgress(disturbed < since, late != nil)
+	switch mayHaveMissed := isAllowed && late == nil && disturbed < since; {
+	case mayHaveMissed && len(w.open) > maxCandidates:
+		w.skip(Progress, lacksCandidates)
+	case mayHaveMissed && w.untimed.endBy(since) >= s.at:
+		w.skip(Progress, lacksDueTime)
+	default:
+		w.countProgress(disturbed < since, late != nil)
+	}
 	if late == nil || disturbed >= since {
 		return true
 	}
@@ -287,14 +293,19 @@ func (w *waitChecker) limitsAllow(v *Topic, d *Call) bool {
 	return (v.MaxInFlight == 0 || inPartition < v.MaxInFlight) && (v.KeyConcurrency == 0 || ofKey < v.KeyConcurrency)
 }
 
-// offers returns those that have lasted long enough to be late, by their beginnings.
+// offers returns those that have lasted long enough to be late, by their beginnings. It also sets
+// w.untimed.
 func (w *waitChecker) offers(copies []*storedCopy) (all []offer) {
 	turns := turnsOfKeys(copies)
 	backoff := w.topic.longestBackoff()
 	for _, k := range copies {
 		from, timer := w.arrival(k)
 		if len(k.message.actions) > 0 {
+			w.untimed = append(w.untimed, span{k.message.sent, k.last().End})
 			continue
+		}
+		if from == Never {
+			w.untimed = append(w.untimed, span{k.message.sent, k.first().End})
 		}
 		for i, l := range k.leases {
 			at := max(from, turns[k])
@@ -309,6 +320,7 @@ func (w *waitChecker) offers(copies []*storedCopy) (all []offer) {
 			from, timer = max(from, free), max(timer, pause)
 		}
 	}
+	w.untimed = w.untimed.merged()
 	slices.SortStableFunc(all, func(a, b offer) int { return cmp.Compare(a.from, b.from) })
 	return all
 }
@@ -316,10 +328,10 @@ func (w *waitChecker) offers(copies []*storedCopy) (all []offer) {
 // arrival returns when k was certainly due for the first time, or Never, and its delay.
 func (w *waitChecker) arrival(k *storedCopy) (due, delay time.Duration) {
 	m, delivered := k.message, k.first().End
-	produces, purges := k.directProduces(), w.purges[k.topic]
+	produces, purges := k.directProduces(), k.topic.purges
 	var lag time.Duration
 	if parent := w.steadyParentOf(k); produces == nil && parent != nil {
-		produces, purges = m.produces, slices.Concat(purges, w.purges[parent])
+		produces, purges = m.produces, slices.Concat(purges, parent.purges)
 		// A copy's timers begin at its commit to the parent, by a clock that may have been ahead.
 		lag = k.topic.during(delivered, delivered)[0].ParentDelay
 		if lag > 0 || w.own.clockSteps > recovery {

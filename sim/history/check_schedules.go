@@ -192,18 +192,24 @@ func (c *checker) termsOf(t *topic) (all []term) {
 
 func (c *checker) checkSchedules() {
 	for _, t := range c.inOrder {
-		if len(t.schedules) == 0 || c.clocks == nil {
+		if len(t.schedules) == 0 {
+			continue
+		}
+		if c.clocks == nil {
+			c.skip(OnSchedule, lacksClocks)
 			continue
 		}
 		terms := c.termsOf(t)
 		for _, r := range t.ran {
 			c.checkRun(t, terms, r)
 		}
-		if c.Complete {
-			calm := c.calmFor(t)
-			for _, v := range terms {
-				c.checkMissed(t, &v, calm)
-			}
+		if !c.Complete {
+			c.skip(OnSchedule, lacksCompletion)
+			continue
+		}
+		calm := c.calmFor(t)
+		for _, v := range terms {
+			c.checkMissed(t, &v, calm)
 		}
 	}
 }
@@ -277,13 +283,7 @@ func (c *checker) calmFor(t *topic) (calm spans) {
 			}
 		}
 	}
-	var purges []*Call
-	for i := range c.Calls {
-		if call := &c.Calls[i]; call.Op == Purge && call.Topic == t.name && call.Outcome != Refused {
-			purges = append(purges, call)
-		}
-	}
-	troubled := troublesOf(faults).of(t, purges).all
+	troubled := troublesOf(faults).of(t).all
 	for _, e := range c.clocks {
 		if e.down > 1 {
 			troubled = append(troubled, span{e.from, e.to + recovery})

@@ -50,6 +50,7 @@ type sizeBounds struct {
 	sent              growth // the most that may have reached it
 	accepted, removed growth // the least that it has is their difference
 	hasRedrives       bool   // which store messages anew, so that sent is no bound
+	hasUnseenEnds     bool   // a message may be removed at once, so that it adds nothing to the least
 }
 
 // sizedProduce is a produce that a size limit has let through or refused.
@@ -84,6 +85,8 @@ func (c *checker) checkSizeLimit(t *topic, produces []sizedProduce) {
 			c.checkRefusal(t, p, bounds)
 		case !c.Compresses && (p.Node != "" || c.Nodes == 1):
 			c.checkAcceptance(t, p, earlier[p.Node], bounds)
+		default:
+			c.skip(WithinLimits, lacksSize)
 		}
 		earlier[p.Node] = append(earlier[p.Node], p.Call)
 	}
@@ -104,26 +107,34 @@ func (c *checker) checkRefusal(t *topic, p sizedProduce, bounds sizeBounds) {
 	if !slices.ContainsFunc(t.during(p.Start, p.End), mayBeReached) {
 		c.report(p.claim(t, WithinLimits, SizeLimit, p.Start), "LIM-10", p.End,
 			"was refused, although its topic cannot have reached a size limit")
+	} else if bounds.hasRedrives {
+		c.skip(WithinLimits, lacksSize)
 	}
 }
 
 // checkAcceptance requires that the topic was not already full when an earlier produce made the
 // same node measure it. earlier has that node's produces, by End.
 func (c *checker) checkAcceptance(t *topic, p sizedProduce, earlier []*Call, bounds sizeBounds) {
+	if !slices.ContainsFunc(t.during(p.Start, p.End), func(v Topic) bool { return v.MaxSize > 0 }) {
+		return
+	}
 	n := sort.Search(len(earlier), func(i int) bool { return earlier[i].End > p.Start-sizeLag-c.Slack })
 	if n == 0 {
+		c.skip(WithinLimits, lacksMeasurement)
 		return
 	}
 	since := earlier[n-1].Start
 	var limit int64
 	for _, v := range t.during(since-editTime-c.Slack, p.End) {
 		if v.MaxSize == 0 {
+			c.skip(WithinLimits, lacksLimit)
 			return
 		}
 		limit = max(limit, v.MaxSize)
 	}
 	claim := p.claim(t, WithinLimits, SizeLimit, since)
 	stored := bounds.accepted.by(since) - bounds.removed.by(p.End)
+	claim.lacks = lacksSize.when(bounds.hasUnseenEnds && stored < limit)
 	if c.violates(claim, p.End, stored >= limit) {
 		c.report(claim, "LIM-09", p.End, "was accepted, although its topic has stored at least %d bytes "+
 			"for %v, and its size limit is %d", stored, p.Start-since, limit)
@@ -144,12 +155,15 @@ func (c *checker) sizeBoundsOf(t *topic) (b sizeBounds) {
 			if p.Outcome == OK && p.Topic == t.name && !isCounted {
 				isCounted = true
 				b.accepted = append(b.accepted, growthStep{p.End, p.Bytes})
-				b.removed = append(b.removed, growthStep{c.keptUntil(t, sizedProduce{p, m}), p.Bytes})
+				until := c.keptUntil(t, sizedProduce{p, m})
+				b.removed = append(b.removed, growthStep{until, p.Bytes})
+				b.hasUnseenEnds = b.hasUnseenEnds || until == p.Start
 			}
 		}
 	}
-	hasRedrives := slices.ContainsFunc(c.inOrder, func(other *topic) bool { return len(other.redrives) > 0 })
-	return sizeBounds{b.sent.accumulated(), b.accepted.accumulated(), b.removed.accumulated(), hasRedrives}
+	b.hasRedrives = slices.ContainsFunc(c.inOrder, func(other *topic) bool { return len(other.redrives) > 0 })
+	b.sent, b.accepted, b.removed = b.sent.accumulated(), b.accepted.accumulated(), b.removed.accumulated()
+	return b
 }
 
 // keptUntil returns the time until which t has certainly stored an accepted message.

@@ -79,6 +79,7 @@ func story(t *testing.T, nodes int, topics []Topic, text string) *History {
 				offsets[place] = int64(100 + len(offsets) - int(number(fields["offset"])))
 			}
 			c.Message, c.Key, c.Offset, c.Handle = name, keys[name], offsets[place], fmt.Sprint("h", len(h.Calls))
+			c.Stored = seconds(fields["stored"])
 			c.Partition, c.Count = int(number(fields["partition"])), int(number(fields["count"]))
 			handles[name] = append(handles[name], c.Handle)
 		case Consume:
@@ -206,6 +207,36 @@ func TestSecondCopies(t *testing.T) {
 		situation{"", "0 produce a unknown; " + leased1 + "2 deliver a copy=2"},
 		situation{"RTY-12", "0 produce a id=x; 1 produce a id=x; 2 deliver a id=x; 3 deliver a id=x copy=2"},
 		situation{"", "0 produce a id=x; 70 produce a id=x; 72 deliver a id=x; 73 deliver a id=x copy=2"})
+}
+
+// INV-15
+func TestRerouteExcusesOnlyItsOwnTime(t *testing.T) {
+	const stalled = "0 produce a; 0 stall until=5; 6 deliver a stored=4; "
+	const again = "60 deliver a copy=2 partition=1 stored="
+	for _, c := range []struct {
+		nodes       int
+		rule, story string
+	}{
+		{1, "", stalled + again + "5"},
+		{1, "", stalled + "5.5 crash; " + again + "5"},
+		{1, "INV-15", stalled + "5.5 crash; " + again + "5.6"},
+		{1, "", stalled + "5.5 crash; 5.6 stall until=9; " + again + "8.7"},
+		{1, "INV-15", "0 produce a; 0 stall until=1.5; 1.4 crash; 1.5 stall until=3; 6 deliver a; " + again + "0"},
+		{3, "", stalled + "5.5 crash; " + again + "12"},
+		{3, "INV-15", stalled + again + "30"},
+		{3, "", stalled + "7 corrupt-state; " + again + "30"},
+		// It had reached its partition long before the fault.
+		{3, "INV-15", leased1 + "20 cut until=30; " + again + "24"},
+		{3, "", leased1 + "2 cut until=30; " + again + "24"},
+	} {
+		h := story(t, c.nodes, []Topic{topicOf(Tracked, 1)}, c.story)
+		h.Complete = true
+		rule := ""
+		if v := Check(h).Violations; len(v) > 0 {
+			rule = v[0].Rule
+		}
+		require.Equal(t, c.rule, rule, c.story)
+	}
 }
 
 // INV-07, INV-08, INV-09
@@ -343,6 +374,26 @@ func TestOrder(t *testing.T) {
 		situation{"ORD-12", two + "2 deliver a; 3 ack a; 3.05 crash; 4 deliver a; 5 nack a; 6 deliver b"})
 }
 
+// ORD-11
+func TestOrderOfRetriedBatch(t *testing.T) {
+	batch := func(at, outcome string) string {
+		return fmt.Sprintf("%[1]s produce a %[2]s key=k id=a batch=%[1]s; "+
+			"%[1]s produce b %[2]s key=k id=b batch=%[1]s; ", at, outcome)
+	}
+	const backwards = "5 deliver b id=b offset=200; 6 ack b; 7 deliver a id=a"
+	retried := batch("1", "unknown") + batch("2", "ok")
+	oneNode(t, topicOf(Ordered, 1),
+		situation{"", retried + "5 deliver a id=a; 6 ack a; 7 deliver b id=b"},
+		situation{"ORD-11", retried + backwards},
+		situation{"ORD-11", "0 purge; " + retried + backwards},
+		situation{"ORD-11", batch("1", "unknown") + backwards},
+		situation{"ORD-11", batch("1", "refused") + batch("2", "ok") + backwards},
+		situation{"ORD-11", "0 produce a unknown key=k id=a; " + batch("2", "ok") + backwards},
+		situation{"", "1 produce a refused key=k batch=1; 1 produce b key=k id=b batch=1; " +
+			"2 produce a key=k id=a; " + backwards},
+		situation{"", batch("1", "unknown") + "1.5 corrupt lost=a; " + batch("2", "ok") + backwards})
+}
+
 // LIM-01, LIM-02
 func TestLimits(t *testing.T) {
 	const three = "0 produce a key=k; 0 produce b key=k; 0 produce c key=j; 1 deliver a; "
@@ -413,6 +464,31 @@ func TestTallySaysWhatWasJudged(t *testing.T) {
 	require.Regexp(t, `\nan ack stays +2 +1 +1 +0  just before a crash\n`, v.Tally.String())
 	require.Contains(t, v.Tally.String(), "\nwaived: not judged")
 	require.Equal(t, map[string]int{rowTrackedLease.Cause: 1}, v.Tally[LeaseHolds].Happened)
+}
+
+func TestSkippedClaimsAreNotJudged(t *testing.T) {
+	limited, sized := topicOf(Tracked, 1), topicOf(Plain, 1)
+	limited.Concurrency, sized.MaxSize = 1, 1<<20
+	for _, c := range []struct {
+		topic   Topic
+		promise Promise
+		lacks   lack
+		story   string
+	}{
+		{topicOf(Plain, 1), NoLoss, lacksDrain, acked2},
+		{topicOf(Plain, 1), Progress, lacksCompletion, acked2},
+		{topicOf(Tracked, 1), StoredOnce, lacksWindow, "0 produce a id=x; 1 produce a id=x; 2 deliver a id=x; "},
+		{topicOf(Ordered, 1), InOrder, lacksAcceptance, "0 produce a unknown key=k; 1 deliver a; "},
+		{topicOf(Ordered, 1), InOrder, lacksFirstCopy, "0 produce a key=k; 1 remove a; 2 produce a key=k; 3 deliver a; "},
+		{topicOf(DurableLeases, 1), LeaseEnds, lacksLeaseEnd, leased1 + "2 change-visibility a for=1; 99 ack a; "},
+		{limited, WithinLimits, lacksLiveLease, "0 produce a; 1 deliver a until=40; "},
+		{sized, WithinLimits, lacksMeasurement, "0 produce a; "},
+	} {
+		v := Check(story(t, 1, []Topic{c.topic}, strings.TrimSuffix(c.story, "; ")))
+		require.Equal(t, map[string]int{string(c.lacks): 1}, v.Tally[c.promise].Skipped, c.story)
+		require.Zero(t, v.Tally[c.promise].Judged, c.story)
+		require.Regexp(t, fmt.Sprintf(`\n  %v +1  %s\n`, c.promise, c.lacks), v.Tally.String())
+	}
 }
 
 func TestHistoriesThatProveNothing(t *testing.T) {

@@ -23,6 +23,8 @@ type claim struct {
 	from, to    time.Duration // the call began and ended
 	lasts       time.Duration // the length of a lease, a delay or a backoff
 	overdue     time.Duration // for an Expiry: how long after its end the lease was used
+	stored      time.Duration // for an OtherPartition: the earliest time of the second copy, or 0
+	lacks       lack          // why it cannot be judged in full, if it cannot
 }
 
 // ruling says from when a claim may be broken.
@@ -96,6 +98,7 @@ func (j *judge) covers(w *indexedWaiver, c *claim) bool {
 	switch {
 	case w.Replicas != 0 && (w.Replicas > 1) != c.replicated,
 		!w.HasKind(c.kind), c.count < w.MinCount,
+		w.StoredBy != 0 && c.stored > w.StoredBy,
 		w.Topic != "" && w.Topic != c.topic.name,
 		w.Failed && !c.message.mayHaveFailed(),
 		w.Purge != nil && !c.mayBePurgedBy(w.Purge),
@@ -213,6 +216,10 @@ func (j *judge) count(c *claim, r ruling, end time.Duration, broken bool) {
 		if broken {
 			addTo(&count.Happened, r.waiver.Row.Cause, 1)
 		}
+		return
+	}
+	if c.lacks != "" {
+		j.skip(c.promise, c.lacks)
 		return
 	}
 	count.Judged++

@@ -129,7 +129,8 @@ const (
 	// Bytes, TopicFull, Unavailable, NoCopies.
 	Produce Op = "produce"
 	// Deliver is one message in the response to a consume: Message, Key, ID, Content, Headers,
-	// Partition, Offset, Handle, Visibility, Count, FirstReceived, Batch. Its outcome is always OK.
+	// Partition, Offset, Handle, Visibility, Count, FirstReceived, Stored, Batch. Its outcome is
+	// always OK.
 	Deliver Op = "deliver"
 	// Consume is what the deliveries do not show of a consume: Pinned, Partition, Visibility,
 	// Embedded. If it is OK, a consumer has waited from Start to End, and had no message before
@@ -236,6 +237,9 @@ type Call struct {
 	// FirstReceived is when a message with a durable lease was first delivered, as the server has
 	// reported it, in any unit. It is optional.
 	FirstReceived int64 `json:"first_received,omitempty"`
+	// Stored is a time at or before the one at which the partition stored the copy. It is optional,
+	// and narrows what a reroute excuses.
+	Stored time.Duration `json:"stored,omitempty"`
 
 	Delay      time.Duration `json:"delay,omitempty"`
 	Visibility time.Duration `json:"visibility,omitempty"` // in a Deliver, 0 is the topic's

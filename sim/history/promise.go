@@ -53,17 +53,20 @@ func (p Promise) String() string { return promises[p].text }
 // Check returns the name of the promise's check, such as "history/acks".
 func (p Promise) Check() string { return "history/" + promises[p].check }
 
-// Count says how a promise has fared. Each claim is either judged or waived.
+// Count says how a promise has fared. Each claim is judged, waived or skipped.
 type Count struct {
 	Judged int `json:"judged"`
 	// Tested is how many of the judged claims then met a fault that they had to survive.
 	Tested int `json:"tested"`
-	// Waived counts the other claims, by the Cause of their [Row]. A waived claim is still judged
-	// up to the time of its fault, and most are kept all the same.
+	// Waived counts the claims that an exception covers, by the Cause of their [Row]. A waived claim
+	// is still judged up to the time of its fault, and most are kept all the same.
 	Waived map[string]int `json:"waived,omitempty"`
 	// Happened counts the waived claims that a client has seen broken, such as an ack that was
 	// really undone. It has the keys of Waived.
 	Happened map[string]int `json:"happened,omitempty"`
+	// Skipped counts the claims that no exception covers, and that the history shows too little to
+	// judge in full, by what it lacks.
+	Skipped map[string]int `json:"skipped,omitempty"`
 	// Searched is how many stored copies or ordered keys had overlapping calls, so that porcupine
 	// has searched for a legal order of them.
 	Searched int `json:"searched,omitempty"`
@@ -75,6 +78,9 @@ func (c Count) AllWaived() int { return sumOf(c.Waived) }
 // AllHappened returns the sum of c.Happened.
 func (c Count) AllHappened() int { return sumOf(c.Happened) }
 
+// AllSkipped returns the sum of c.Skipped.
+func (c Count) AllSkipped() int { return sumOf(c.Skipped) }
+
 func sumOf(counts map[string]int) (sum int) {
 	for _, n := range counts { // order-free: a sum
 		sum += n
@@ -83,9 +89,11 @@ func sumOf(counts map[string]int) (sum int) {
 }
 
 // Causes returns the keys of c.Waived, the most frequent first.
-func (c Count) Causes() []string {
-	return slices.SortedFunc(maps.Keys(c.Waived), func(a, b string) int {
-		return cmp.Or(c.Waived[b]-c.Waived[a], cmp.Compare(a, b))
+func (c Count) Causes() []string { return byFrequency(c.Waived) }
+
+func byFrequency(counts map[string]int) []string {
+	return slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
+		return cmp.Or(counts[b]-counts[a], cmp.Compare(a, b))
 	})
 }
 
@@ -111,6 +119,9 @@ func (t *Tally) Add(other Tally) {
 		for cause, n := range c.Happened { // order-free: sums
 			addTo(&t[p].Happened, cause, n)
 		}
+		for why, n := range c.Skipped { // order-free: sums
+			addTo(&t[p].Skipped, why, n)
+		}
 	}
 }
 
@@ -134,7 +145,7 @@ func (t Tally) Waived() (lines []string) {
 }
 
 // String returns a table with a row for each promise that has had a claim. It lists the three main
-// causes of each promise's waivers; [Tally.Table] can list all.
+// causes of each promise's waivers; [Tally.Table] can list all. The skipped claims follow it.
 func (t Tally) String() string { return t.Table(3) }
 
 // Table is like String, and lists up to maxCauses causes for each promise.
@@ -155,7 +166,7 @@ func (t Tally) Table(maxCauses int) string {
 		causes, waived, happened := c.Causes(), c.AllWaived(), c.AllHappened()
 		hasWaivers = hasWaivers || waived > 0
 		switch {
-		case c.Judged+waived == 0:
+		case c.Judged+waived+c.AllSkipped() == 0:
 			unclaimed = append(unclaimed, name)
 		case waived == 0:
 			row(name, judged, tested, "0", "", "")
@@ -173,6 +184,14 @@ func (t Tally) Table(maxCauses int) string {
 	if hasWaivers {
 		b.WriteString("waived: not judged, because the guarantees make the exception on the right\n" +
 			"happened: Narad really used that exception, which is no failure\n")
+	}
+	heading := "skipped: not judged in full, because the history shows too little\n"
+	for p, c := range t {
+		name := Promise(p).String()
+		for _, why := range byFrequency(c.Skipped) {
+			fmt.Fprintf(&b, "%s  %-22s %8s  %s\n", heading, name, number(c.Skipped[why]), why)
+			heading, name = "", ""
+		}
 	}
 	if len(unclaimed) > 0 {
 		fmt.Fprintf(&b, "never came up: %s\n", strings.Join(unclaimed, "; "))

@@ -31,10 +31,12 @@ type topic struct {
 	reach    []*topic
 	children []*topic
 	redrives []*Call // of this topic's messages, back to their sources
+	purges   []*Call // without the refused ones
 	consumes []*Call // those of the operation Consume
 	asked    terms   // the lengths of the leases that calls have asked for, or 0
 	// stored has its copies. A place has several if a purge or a loss has let it be used again.
-	stored map[place][]*storedCopy
+	stored     map[place][]*storedCopy
+	hasOffsets bool // a recorder may leave them all out
 	// schedules are the calls that may have set its schedule, by Start, and ran what came of them.
 	schedules []*Call
 	ran       []scheduledRun
@@ -168,7 +170,7 @@ func topicsOf(h *History) (byName map[string]*topic, all []*topic) {
 	}
 	for i := range h.Calls {
 		c := &h.Calls[i]
-		if c.Op != Drained && c.Op != Redrive && c.Op != SetSchedule {
+		if c.Op != Drained && c.Op != Redrive && c.Op != SetSchedule && c.Op != Purge {
 			continue
 		}
 		switch t := byName[c.Topic]; {
@@ -178,6 +180,8 @@ func topicsOf(h *History) (byName map[string]*topic, all []*topic) {
 		case c.Outcome == Refused:
 		case c.Op == SetSchedule:
 			t.schedules = append(t.schedules, c)
+		case c.Op == Purge:
+			t.purges = append(t.purges, c)
 		default:
 			t.redrives = append(t.redrives, c)
 		}

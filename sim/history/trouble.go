@@ -61,6 +61,16 @@ func (s spans) startsWithin(from, to time.Duration) (starts []time.Duration) {
 	return starts
 }
 
+// firstGap returns the end of the first time of the given length, from a time on, that no span
+// touches.
+func (s spans) firstGap(from, length time.Duration) time.Duration {
+	i := sort.Search(len(s), func(i int) bool { return s[i].to > from })
+	for ; i < len(s) && s[i].from < from+length; i++ {
+		from = s[i].to
+	}
+	return min(from+length, Never)
+}
+
 // troubles are the faults of a history, each with its recovery.
 type troubles struct {
 	all spans
@@ -107,12 +117,12 @@ func troublesOf(faults []Fault) (t troubles) {
 }
 
 // of adds what disturbs only t: its edits and purges.
-func (shared troubles) of(t *topic, purges []*Call) troubles {
+func (shared troubles) of(t *topic) troubles {
 	own := troubles{all: slices.Clone(shared.all), severe: slices.Clone(shared.severe), clockSteps: shared.clockSteps}
 	for _, v := range t.versions {
 		own.all = append(own.all, span{v.Start, v.End + briefRecovery})
 	}
-	for _, purge := range purges {
+	for _, purge := range t.purges {
 		own.severe = append(own.severe, span{purge.Start, purge.latestEffect() + briefRecovery})
 	}
 	own.severe = own.severe.merged()

@@ -170,6 +170,8 @@ type Scope struct {
 	Partitions       []Partition         // nil: all
 	Messages         map[string][]string // by topic; nil: all
 	MinCount         int                 // of the delivery that the claim is about
+	// StoredBy, if not 0, limits the scope to the second copies that may have been stored by then.
+	StoredBy time.Duration
 	// Failed limits the scope to the messages that may have failed, and so become dead letters.
 	Failed bool
 	// Purge limits the scope to the messages that this call may have removed.
@@ -455,29 +457,53 @@ func (d *deriver) losesConfirmations(f *Fault) {
 
 // forReroutes allows a second copy in another partition, of a message that was on its way while
 // faults may have kept a partition unavailable for long enough. Faults that follow each other
-// closely add up.
+// closely add up. The copy must be stored before the nodes have recovered from them.
 func (d *deriver) forReroutes() {
-	w := Waiver{Clause: OtherPartition, Row: rowReroute, Scope: Scope{Replicas: 1}, Until: beginning}
-	isLong := false
-	flush := func() {
-		if isLong {
-			d.waive(w, StoredOnce)
-		}
-	}
+	var outages, lasting, troubled spans
 	for i := range d.faults {
 		f := &d.faults[i]
-		lasts, hides := d.hidesPartitions(f)
-		if !hides {
+		outage := span{f.Start, min(f.End+retriesWithin+d.Slack, Never)}
+		if lasts, hides := d.hidesPartitions(f); hides {
+			if outages = append(outages, outage); lasts {
+				lasting = append(lasting, outage)
+			}
+		}
+	}
+	lasting = lasting.merged()
+
+	for _, outage := range outages.merged() {
+		w := Waiver{Clause: OtherPartition, Row: rowReroute, Scope: Scope{Replicas: 1}}
+		if lasting.endBy(outage.to) >= outage.from {
+			w.Since, w.From, w.Until = outage.from, outage.from, outage.to
+			d.waive(w, StoredOnce)
 			continue
 		}
-		if f.Start > w.Until {
-			flush()
-			w.Since, w.From, isLong = f.Start, f.Start, false
+		for ; outage.to-outage.from >= rerouteAfter; outage.from = w.Until {
+			if troubled == nil {
+				troubled = troublesOf(d.faults).all
+			}
+			restart, recovered := d.nextRestart(outage.from), outage.to+recovery
+			w.Since, w.From, w.Until = outage.from, outage.from, min(outage.to, restart)
+			w.StoredBy = min(max(recovered, troubled.endBy(recovered)), restart)
+			if w.Until-w.Since >= rerouteAfter {
+				d.waive(w, StoredOnce)
+			}
 		}
-		w.Until = max(w.Until, min(f.End+retriesWithin+d.Slack, Never))
-		isLong = isLong || lasts || w.Until-w.Since >= rerouteAfter
 	}
-	flush()
+}
+
+// nextRestart returns the first time after the given one at which a single node's process has
+// ended, or Never. The next process asks each partition afresh, and waits for it as long again. A
+// member of a cluster may go by a dead mark instead.
+func (d *deriver) nextRestart(after time.Duration) time.Duration {
+	first := Never
+	for i := 0; d.Nodes == 1 && i < len(d.faults) && d.faults[i].Start < first; i++ {
+		f := &d.faults[i]
+		if (f.Kind == Stop || f.Kind == Crash || f.Kind == PowerLoss) && f.End > after {
+			first = min(first, f.End)
+		}
+	}
+	return first
 }
 
 // hidesPartitions reports whether f may make a partition unavailable, and whether that may last for

@@ -6,6 +6,7 @@ import (
 	"narad/env"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/history"
 )
 
 // This file has what each fault does to a machine, and what the nodes' checkers are told about it.
@@ -57,7 +58,11 @@ func (n *node) beginDiskFault() (end func()) {
 func (n *node) fillDisk(leave, capacity int64) (end func()) {
 	volume := n.m.Disk()
 	volume.SetCapacity(max(volume.Used()+leave, 1)) // a capacity of 0 is unlimited
-	return func() { volume.SetCapacity(capacity) }
+	n.limitDiskFull(history.Never)
+	return func() {
+		volume.SetCapacity(capacity)
+		n.limitDiskFull(roomNoticedWithin)
+	}
 }
 
 // hangRecovery is how long a node may take to catch up after its disk has hung.

@@ -92,10 +92,17 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 	})
 }
 
-// mayBeDamaged reports whether anything other than a node may have changed a file. The scripts that
-// follow the traffic edit files without recording it, so this is true once the faults have been
-// healed, except in a service.
+// mayBeDamaged reports whether anything other than a node may have changed a file.
 func (r *run) mayBeDamaged() bool {
-	return r.draining && r.plan.service() == "" || r.worn || r.plan.hasRestores() ||
-		slices.ContainsFunc(r.nodes, func(n *node) bool { return n.garbage || n.m.Disk().Lied() })
+	return r.worn || r.plan.hasRestores() || slices.ContainsFunc(r.nodes, func(n *node) bool {
+		return n.mayBeEdited || n.garbage || n.m.Disk().Lied()
+	})
+}
+
+// allowEdits is called after each drain. The scripts that follow the first one edit files without
+// recording it. A service has no such scripts, and a scenario records its damage.
+func (r *run) allowEdits() {
+	for _, n := range r.nodes {
+		n.mayBeEdited = n.mayBeEdited || r.scenario == nil && r.plan.service() == ""
+	}
 }

@@ -311,6 +311,7 @@ func (h *recorder) drained(topics ...string) {
 
 // drainedPlan records a drain of the run's topics.
 func (r *run) drainedPlan() {
+	r.allowEdits()
 	for _, h := range r.recorders {
 		h.drained(topicNames(r.topics())...)
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"narad/cluster"
 	"narad/engine"
@@ -192,7 +193,12 @@ func (q recordedQueue) produce(topic string, messages []engine.Message, do func(
 		q.node.begin(c)
 	}
 	isMember := q.node.hasJoined()
+	if q.node.producing == nil {
+		q.node.producing = map[int]pendingProduce{}
+	}
+	q.node.producing[first] = pendingProduce{len(messages), served}
 	err := do()
+	delete(q.node.producing, first)
 
 	if served != q.incarnationOf(topic) {
 		served = ""
@@ -205,6 +211,27 @@ func (q recordedQueue) produce(topic string, messages []engine.Message, do func(
 	}
 	h.look()
 	return err
+}
+
+// pendingProduce is a produce that is under way.
+type pendingProduce struct {
+	messages int
+	served   engine.Incarnation // when it began
+}
+
+// loseProduces names the incarnations of the produces that end with n's process, unless a purge has
+// left that in doubt. Without a name, any later purge would excuse their messages.
+func (n *node) loseProduces() {
+	h := n.history
+	for first, p := range n.producing { // order-free: each has its own calls
+		for i := first; i < first+p.messages; i++ {
+			c := &h.Calls[i]
+			if t, _ := h.state.Topic(c.Topic); t.ID == p.served {
+				c.Incarnation = cmp.Or(c.Incarnation, h.incarnation(p.served))
+			}
+		}
+	}
+	n.producing = nil
 }
 
 func (q recordedQueue) Consume(r *private.ConsumeRequest) (*engine.Delivery, error) {
@@ -297,6 +324,7 @@ func (h *recorder) delivered(consume history.Call, ds []*engine.Delivery) {
 			Content: digest(d.Payload), Headers: headersDigest(d.Headers, d.Attributes), Batch: batch,
 			Partition: int(d.Partition), Offset: d.Offset, Handle: nameOfHandle(d.Handle),
 			Count: d.DeliveryCount, Visibility: consume.Visibility, Embedded: consume.Embedded,
+			Stored: h.storedFrom(d.Timestamp),
 		}
 		if strings.HasPrefix(d.ID, history.ScheduledPrefix) { // all have the same payload
 			c.Message = d.ID
@@ -307,6 +335,16 @@ func (h *recorder) delivered(consume history.Call, ds []*engine.Delivery) {
 		}
 		h.Calls = append(h.Calls, c)
 	}
+}
+
+// storedFrom returns the earliest time at which a node may have given a record this timestamp.
+func (h *recorder) storedFrom(stamp time.Time) time.Duration {
+	var age time.Duration
+	for _, n := range h.nodes {
+		age = max(age, time.Duration(n.m.Wall().UnixMilli()+1-stamp.UnixMilli())*time.Millisecond)
+	}
+	age += h.setBack
+	return max(h.now()-age-age/1000, 0) // a clock may be slow
 }
 
 // unsent turns deliveries into consumes without an outcome, because the server could not send them

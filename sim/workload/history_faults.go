@@ -32,6 +32,7 @@ var noPartitions = []history.Partition{}
 type faultLog struct {
 	cuts     map[[2]string]int // the index in History.Faults of the latest cut of each link
 	promoted map[promotion]bool
+	setBack  time.Duration // the sum of all backward steps of wall clocks
 }
 
 type promotion struct {
@@ -70,6 +71,7 @@ type nodeLog struct {
 	metadataStall int
 	commits       map[int]*commitWatch                       // of the groups that it leads
 	consuming     map[*private.ConsumeRequest][]history.Call // the consumes under way
+	producing     map[int]pendingProduce                     // by the index of their first call
 }
 
 // openFault is the reason for a fault whose end is not known yet.
@@ -140,6 +142,17 @@ func (n *node) endFault(reason openFault) {
 	}
 }
 
+// roomNoticedWithin is how long a node may take to find that its disk has room again.
+const roomNoticedWithin = 5 * time.Second
+
+// limitDiskFull lets the fault of a disk that n has found full last for at most d more. A node that
+// never noticed the room would otherwise be excused for ever.
+func (n *node) limitDiskFull(d time.Duration) {
+	if i, found := n.openFaults[openFault{what: diskFull}]; found {
+		n.history.Faults[i].End = min(n.history.now()+d, history.Never)
+	}
+}
+
 // recordOutage records a fault of n that the kernel does not see, and that undoes nothing.
 func (n *node) recordOutage() (end func()) {
 	h := n.history
@@ -192,6 +205,7 @@ func (r *run) seeIncident(i sim.Incident) {
 	case sim.ClockStepped:
 		if i.For != 0 {
 			h.Faults[h.add(history.Clock, n.name, 0, nil)].By = i.For
+			h.setBack += max(-i.For, 0)
 		}
 	case sim.PacketDelayed, sim.SessionBroken:
 		n.extend(history.Cut, now, now+i.For)
@@ -401,6 +415,7 @@ func (n *node) recordExit() {
 	for reason := range n.openFaults { // order-free: each ends now
 		n.endFault(reason)
 	}
+	n.loseProduces()
 	n.loseConsumes()
 	n.abandonAcks()
 	n.beginFault(openFault{what: down}, history.Outage, append(noPartitions, n.served...))

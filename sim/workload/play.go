@@ -22,8 +22,8 @@ import (
 // topics and judges the run, like any other.
 //
 // play_requests.go and play_load.go have the clients' steps, play_faults.go and play_members.go the
-// faults, play_children.go the child topics, and play_damage.go and play_losses.go the damage to
-// files. play_costs.go measures the run.
+// faults, play_children.go the child topics, and play_damage.go, play_losses.go and play_repairs.go
+// the damage to files. play_costs.go measures the run.
 
 // Playing returns the options that play a scenario, and record what happens in r.
 func Playing(r *scenario.Run) Options { return Options{Seed: r.Seed, play: r} }
@@ -95,6 +95,7 @@ type player struct {
 	// those faults, once the scenario is over.
 	onHeal, atEnd []func()
 	troubledUntil env.Instant // see lasts
+	calmFrom      env.Instant // see disturb
 
 	damages
 	damagedFiles []damage // all that steps have done, oldest first
@@ -175,6 +176,7 @@ func (p *player) setUp() {
 func (p *player) playSteps() {
 	for _, st := range p.out.Steps {
 		p.advanceAims(st)
+		p.checkRepairs()
 		p.forgetReplaced()
 		p.meter.beginAt(st)
 		p.w.Notef(sim.StepLine, "scenario: line %d: %s", st.Line, st.Text)
@@ -185,8 +187,12 @@ func (p *player) playSteps() {
 		} else {
 			p.do(st, res)
 		}
+		if !slices.Contains(calmWords, st.Word) {
+			p.disturb(0)
+		}
 	}
 	p.background.Wait()
+	p.checkRepairs()
 	p.meter.end()
 }
 

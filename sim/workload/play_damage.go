@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"narad/env"
 	"narad/env/vfs"
 	"narad/sim"
 	"narad/sim/scenario"
@@ -20,6 +21,13 @@ type damage struct {
 	word string
 	node *node
 	at   int // the byte that was hit
+
+	struckAt env.Instant
+	// records has the messages that it has made unreadable, if it has harmed nothing but records.
+	records []int
+	// evident is set for a flipped bit or a bad sector in a message. A checksum or a read error
+	// reveals such damage, so the node must report it, and must go on serving the other messages.
+	evident bool
 }
 
 // whileDown kills n's process, and then calls do in another task. If the current task belongs to
@@ -69,6 +77,8 @@ func (p *player) damageFiles(a *aim, n *node) {
 	capacity := d.Capacity()
 	d.SetCapacity(0) // a full disk can be damaged too
 	for _, t := range targets {
+		t.struckAt, t.records = p.w.Now(), t.recordsHit()
+		t.evident = (t.word == "flip-bit" || t.word == "bad-sector") && p.hitsPayload(t)
 		p.noteDamage(t)
 		p.damagedFiles = append(p.damagedFiles, t)
 		a.res.Damaged = append(a.res.Damaged, scenario.NodePath{Node: n.name, Path: t.path})

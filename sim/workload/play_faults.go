@@ -219,6 +219,7 @@ func (p *player) disarm(which func(*aim) bool) {
 // that node's process.
 func (p *player) strike(a *aim) {
 	p.meter.keepDisk()
+	p.disturb(a.Duration.Abs())
 	a.res.StruckAt = p.w.Now()
 	for _, n := range a.nodes {
 		a.res.Victims = append(a.res.Victims, n.name)

@@ -26,7 +26,7 @@ import (
 )
 
 // This file tells the history what a scenario's damage to files has destroyed, and so which
-// guarantees still hold. It judges nothing.
+// guarantees still hold. It judges nothing; play_repairs.go checks that damage does not linger.
 //
 //   - Damage to one of three copies excuses nothing (REP-02).
 //   - Damage to a topic's only copy excuses the loss of the messages whose bytes it has hit. If the
@@ -45,13 +45,8 @@ type damages struct {
 
 // onlyCopyDamage is damage to something that a topic has only once.
 type onlyCopyDamage struct {
+	damage
 	topic string
-	path  string
-	node  *node
-	at    env.Instant
-	// evident is set for a flipped bit or a bad sector in a message. A checksum or a read error
-	// reveals such damage, so the node must report it, and must go on serving the other messages.
-	evident bool
 	// fault is the entry for the history, and recorded is set once it has been added.
 	fault    history.Fault
 	recorded bool
@@ -63,8 +58,6 @@ type replicaDamage struct {
 	disk  *disk.Disk
 	boots int // the node's number of boots at the time
 	group int // or allGroups
-	// records has the messages that it has made unreadable, if it has harmed nothing but records.
-	records []int
 }
 
 // allGroups is not the number of any group.
@@ -85,6 +78,8 @@ type nodeDamage struct {
 	alarmedAt env.Instant         // when it last reported damage
 	refused   map[engine.Key]bool // what it does not serve; a whole topic has engine.AnyPartition
 	missesEnd bool                // it has refused a partition because the end of its log is missing
+	// mayBeEdited is set once a step or a script may have changed one of its files.
+	mayBeEdited bool
 	// rotten has the files that were damaged while the current process may have had them open.
 	rotten []string
 	// badSector is set once the rot profile has made a page unreadable.
@@ -123,6 +118,7 @@ func isDispensable(file string) bool {
 // file, so call it before t is applied.
 func (p *player) noteDamage(t damage) {
 	n := t.node
+	n.mayBeEdited = true
 	if !n.isDown() {
 		n.rotten = append(n.rotten, t.path)
 	}
@@ -190,10 +186,7 @@ func (p *player) noteOnlyCopy(t damage, topic string) {
 	if st := p.out.Topic(topic); st != nil && st.Spec.DeleteAcked && t.path == walDir+"/checkpoint" {
 		n.recordLoss(history.CorruptState, p.traces(n.m.Disk(), walDir, []string{topic}), noPartitions)
 	}
-	evident := (t.word == "flip-bit" || t.word == "bad-sector") && p.hitsPayload(t)
-	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{
-		topic: topic, path: t.path, node: n, at: p.w.Now(), evident: evident, fault: fault,
-	})
+	p.onlyCopies = append(p.onlyCopies, onlyCopyDamage{damage: t, topic: topic, fault: fault})
 }
 
 // span returns the bytes of a file that t changes.
@@ -282,7 +275,7 @@ func (p *player) recordDamage() {
 	for i := range p.onlyCopies {
 		t := &p.onlyCopies[i]
 		h := t.node.history
-		hasReported := func(n *node) bool { return n.alarmedAt >= t.at } // a move takes the damage along
+		hasReported := func(n *node) bool { return n.alarmedAt >= t.struckAt } // a move takes the damage along
 		if !t.recorded && (!t.evident || slices.ContainsFunc(p.nodes, hasReported)) {
 			h.Faults, t.recorded = append(h.Faults, t.fault), true
 		}
@@ -335,16 +328,16 @@ func (p *player) noteReplicaDamage(t damage, group int) {
 	n := t.node
 	lostAnother := slices.ContainsFunc(p.lost, func(o *node) bool { return o != n })
 	refilling := lostAnother && (p.losing > 0 || p.cluster.replicas.incomplete() != "")
-	p.replicas = append(p.replicas, replicaDamage{t, n.m.Disk(), n.boots, group, t.records()})
+	p.replicas = append(p.replicas, replicaDamage{t, n.m.Disk(), n.boots, group})
 	if refilling && p.hasGroups() || p.isDamagedElsewhere(n, group) && !p.isMendable(group) {
 		p.beyondReplication("a second copy was damaged before the first was replaced")
 	}
 	n.recordLoss(history.Corrupt, nil, noPartitions) // it may make the node give up its groups
 }
 
-// records returns the messages in the frames that t hits, if it corrupts a partition's log in
-// place.
-func (t damage) records() []int {
+// recordsHit returns the messages in the frames that t is about to hit, if it corrupts a
+// partition's log in place.
+func (t damage) recordsHit() []int {
 	if !isPartitionLog(t.path) || !slices.Contains([]string{"flip-bit", "bad-sector", "zero-sector"}, t.word) {
 		return nil
 	}
