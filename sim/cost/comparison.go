@@ -121,35 +121,32 @@ func (c Column) Title() string {
 	return strings.TrimSpace(c.Build + " " + c.Setting)
 }
 
-// labels has the figures in the order of a table's rows.
-var labels = []struct {
-	Figure
-	text string
-}{
-	{Jobs, "jobs"},
-	{Syncs, "syncs per job"},
-	{Written, "bytes written per job"},
-	{Read, "bytes read per job"},
-	{NameChanges, "name changes per job"},
-	{FileCalls, "file calls per job"},
-	{Stored, "KiB stored at the end"},
-	{Duplicates, "duplicates"},
-	{UndoneAcks, "undone acks"},
-	{AcksAtRisk, "acks at risk, most"},
-	{TimeAtRisk, "ack at risk, longest ms"},
-	{ProduceP50, "produce p50, ms"},
-	{ProduceP99, "produce p99, ms"},
-	{DeliveryP50, "to delivery p50, ms"},
-	{DeliveryP99, "to delivery p99, ms"},
-	{AckP50, "ack p50, ms"},
-	{AckP99, "ack p99, ms"},
-}
-
 // Row is one line of a comparison.
 type Row struct {
-	Label  string
-	IsFile bool      // it is a part of the last row that is not
-	Cells  []*Spread // by column; nil where the figure was not measured
+	Label   string
+	Meaning string    // a sentence that defines the figure; "" for a kind of file
+	IsFile  bool      // it is a part of the last row that is not
+	Cells   []*Spread // by column; nil where the figure was not measured
+}
+
+// minDifference is the share of the larger mean below which two columns count as alike.
+const minDifference = 0.05
+
+// Difference returns how far apart the means of two columns are at most, as a share of the larger.
+// It leaves out what chance may explain: it is 0 unless all seeds of one column exceed all seeds of
+// the other, and the means differ by 5%.
+func (r Row) Difference() (share float64) {
+	for _, high := range r.Cells {
+		for _, low := range r.Cells {
+			if high != nil && low != nil && high.Min > low.Max {
+				share = max(share, 1-low.Mean/high.Mean)
+			}
+		}
+	}
+	if share < minDifference {
+		return 0
+	}
+	return share
 }
 
 // Rows returns each figure that some column has, followed by the kinds of files that matter to it.
@@ -159,7 +156,7 @@ func (c *Comparison) Rows() (rows []Row) {
 		if !slices.ContainsFunc(total.Cells, func(s *Spread) bool { return s != nil }) {
 			continue
 		}
-		total.Label = f.text
+		total.Label, total.Meaning = f.text, f.meaning
 		rows = append(rows, total)
 		for _, column := range c.Columns {
 			maps.Copy(files, column.Figures[f.Figure].ByFile)
