@@ -36,6 +36,13 @@ func tuneGC(workers int) {
 // runCampaign runs many seeds and returns the exit status.
 func runCampaign(f flags) int {
 	c := &f.campaign
+	if f.revision != "" {
+		var err error
+		if f.diff, err = readDiff(f.revision); err != nil {
+			return cannotRun(fmt.Errorf("--diff: %w", err))
+		}
+		c.Change = f.diff.Simulated
+	}
 	tuneGC(workers(*c))
 	if f.cpu != "" {
 		stop, err := profileCPU(f.cpu)
@@ -69,7 +76,7 @@ func runCampaign(f flags) int {
 
 	s, hashes := f.runSeeds(j)
 	r := resultsOf(id, s)
-	r.Shard = f.shard
+	r.Shard, r.Diff = f.shard, f.diff
 	r.Seeds += c.Earlier()
 	if !s.OutOfTime {
 		r.Skipped = max(c.Runs()-r.Seeds, 0)

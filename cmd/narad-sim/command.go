@@ -70,7 +70,7 @@ Profiles:` + profileHelp(),
   narad-sim --mutant ` + exampleMutant + ` --report failure.html
   narad-sim --profile cluster --seeds 10000 --resume FILE
   narad-sim --budget 1h --shard 3/16       # one machine's part; see "merge"
-  narad-sim --allow design                 # is my change to the engine safe?
+  narad-sim --allow design --diff HEAD     # is my change to the engine safe?
   narad-sim --twice                        # check determinism
   narad-sim --seed 42                      # replay a seed with its event log
   narad-sim --seed 42 --shrink -o min.json # minimize a failure

@@ -60,6 +60,8 @@ type flags struct {
 	tables   bool
 	cpu      string // --cpuprofile
 	goals    string
+	revision string // of --diff
+	diff     *diff  // nil without --diff
 	resume   string
 	shard    shard
 	out      string
@@ -96,6 +98,8 @@ func (f *flags) register(set *pflag.FlagSet) {
 		"`directory` for the stories and reports of failures, and for a shard's results "+
 			`(default "failures", or "shards" with --shard; none with --json or --hashes)`)
 	registerAllow(set)
+	set.Var(singleString{&f.revision}, "diff",
+		"reach the goals of the packages changed since the git `revision`, or say which were not reached")
 	set.Uint64Var(&f.seed, "seed", 0, "replay a single seed with its event log")
 	set.BoolVar(&f.quiet, "quiet", false, "with --seed: omit the event log")
 	f.failure.register(set)
@@ -148,6 +152,8 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 		return fmt.Errorf("%d seeds cannot fill %d shards", f.campaign.Seeds, f.shard.Of)
 	case (f.single || f.hunt) && set.Changed("out"):
 		return errors.New("--out is for a campaign, not for --seed, --plan or --mutant")
+	case f.revision != "" && (f.single || f.hunt || f.shard.Of > 0 || f.resume != ""):
+		return errors.New("--diff cannot be combined with --seed, --plan, --mutant, --shard or --resume")
 	case f.campaign.Seeds < 1 || f.campaign.Workers < 0:
 		return errors.New("--seeds must be at least 1, and --workers must not be negative")
 	case f.goals != goalsAuto && f.goals != goalsRequire && f.goals != goalsIgnore:

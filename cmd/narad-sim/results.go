@@ -27,6 +27,7 @@ import (
 type results struct {
 	Campaign campaignID `json:"campaign"`
 	Shard    shard      `json:"shard,omitzero"`
+	Diff     *diff      `json:"diff,omitempty"`
 	Seeds    int        `json:"seeds"`
 	// Skipped counts the seeds that an interrupt or --failfast has left out. A budget skips none.
 	Skipped int     `json:"skipped_seeds,omitempty"`
@@ -215,6 +216,10 @@ func (r *results) verdict() verdict {
 		v.fail(group[0].Replay, shorten(group[0].Group, 80)+" in "+english.Plural(len(group), "seed", ""))
 	}
 	v.fail("", r.Problems...)
+	// A failure is expected to leave goals unreached.
+	if len(r.Failures) == 0 && (r.Diff != nil || r.Campaign.Allow != "") {
+		v.reach = reachOf(r.Diff, r.Goals)
+	}
 	v.classes = classes{judged: true, allowed: r.Allowed, ended: len(r.Failures)}
 	for _, f := range r.Failures {
 		if f.Rule != "" {

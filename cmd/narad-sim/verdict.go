@@ -36,10 +36,16 @@ type verdict struct {
 	interrupted bool
 	missed      bool // a planted bug was expected to cause a failure
 	classes     classes
+	reach       *reach // nil unless it judges a change
 }
 
 // write prints the verdict and returns the exit status.
 func (v verdict) write(to io.Writer) int {
+	reservation := ""
+	if v.reach != nil {
+		v.reach.write(to)
+		reservation = v.reach.reservation()
+	}
 	v.classes.write(to)
 	took := v.took.Round(100 * time.Millisecond)
 	switch {
@@ -59,7 +65,7 @@ func (v verdict) write(to io.Writer) int {
 		}
 		return exitOK
 	}
-	fmt.Fprintf(to, "ok    %s in %v\n", v.what, took)
+	fmt.Fprintf(to, "ok    %s in %v%s\n", v.what, took, reservation)
 	return exitOK
 }
 

@@ -35,6 +35,9 @@ type Campaign struct {
 	// change to the code redraws what the seeds do, so a fixed set misses a rare goal now and then.
 	// It may be nil.
 	Covered func(reached map[string]int) bool
+	// Change has the packages that the user has changed. With Sample, the campaign runs more of
+	// their profiles, and goes on for as long as that reaches more of their goals.
+	Change Change
 
 	deadline time.Time // zero without a budget
 }
@@ -106,18 +109,48 @@ func (c Campaign) Run(each func(workload.Result)) Summary {
 
 	limit := maxExtension * c.Seeds
 	for c.Covered != nil && s.Extra < limit {
-		if s.Stopped || c.isOutOfTime() || len(s.Failures) > 0 || c.Covered(s.Total.Goals) {
+		if c.isOver(&s) || c.Covered(s.Total.Goals) {
 			break
 		}
-		round := c
-		round.Sample = false
-		round.First = c.First + uint64(c.Seeds+s.Extra)
-		round.Seeds = max(limit/extensionRounds, 1)
-		round.collect(&s, each)
-		s.Extra += round.Seeds
+		c.addRound(c.Profile, &s, each)
+	}
+	if c.Sample {
+		c.pursue(c.Change.Goals(), &s, each)
 	}
 	s.Real, s.OutOfTime = time.Since(start), !s.Stopped && c.isOutOfTime()
 	return s
+}
+
+// isOver reports whether the campaign must add no more seeds.
+func (c Campaign) isOver(s *Summary) bool {
+	return s.Stopped || c.isOutOfTime() || len(s.Failures) > 0
+}
+
+// addRound runs the next few seeds beyond the campaign's own, with the profile p.
+func (c Campaign) addRound(p workload.Profile, s *Summary, each func(workload.Result)) {
+	round := c
+	round.Profile, round.Sample = p, false
+	round.First = c.First + uint64(c.Seeds+s.Extra)
+	round.Seeds = max(maxExtension*c.Seeds/extensionRounds, 1)
+	round.collect(s, each)
+	s.Extra += round.Seeds
+}
+
+// pursue adds rounds of the profiles that reach goals. Another design may not have some of these
+// situations at all, so it gives up once c.Seeds seeds in a row have reached no further one.
+func (c Campaign) pursue(goals []check.Goal, s *Summary, each func(workload.Result)) {
+	missed, progressAt := Missed(goals, s.Total.Goals), s.Seeds
+	for len(missed) > 0 && s.Seeds-progressAt < c.Seeds {
+		for _, p := range profilesFor(missed) {
+			if c.isOver(s) {
+				return
+			}
+			c.addRound(p, s, each)
+		}
+		if left := Missed(missed, s.Total.Goals); len(left) < len(missed) {
+			missed, progressAt = left, s.Seeds
+		}
+	}
 }
 
 // collect runs the campaign's seeds and its sample, and adds their results to s.
@@ -240,7 +273,7 @@ func (c Campaign) sample() (runs []workload.Options) {
 		if p == c.Profile {
 			continue
 		}
-		for i := range max(sampleSeeds[p], 1) {
+		for i := range max(sampleSeeds[p], c.Change.seedsOf(p), 1) {
 			runs = append(runs, c.Options(p, c.First+i))
 		}
 	}

@@ -69,6 +69,22 @@ func Changed(sites []Site, root, revision string) ([]Site, error) {
 	}), nil
 }
 
+// ChangedFiles returns the Go files that the working tree at root has added, changed or removed
+// since it diverged from a git revision, as paths within root. Untracked files count as added.
+func ChangedFiles(root, revision string) ([]string, error) {
+	tracked, err := git(root, "diff", "--name-only", "--no-renames", "-z", "--relative",
+		"--merge-base", "--end-of-options", revision, "--", "*.go")
+	if err != nil {
+		return nil, err
+	}
+	others, err := git(root, "ls-files", "-z", "--others", "--exclude-standard", "*.go")
+	if err != nil {
+		return nil, err
+	}
+	isEnd := func(r rune) bool { return r == 0 }
+	return strings.FieldsFunc(string(tracked)+string(others), isEnd), nil
+}
+
 func git(dir string, args ...string) ([]byte, error) {
 	var stderr bytes.Buffer
 	cmd := exec.Command("git", args...)
