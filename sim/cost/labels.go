@@ -19,8 +19,8 @@ var labels = []struct {
 	{UndoneAcks, "undone acks", "Acked messages that came back after the scenario's own faults."},
 	{AcksAtRisk, "acks at risk, most", "The most acks that a power loss would have undone, at any " +
 		"of the moments that were tried."},
-	{TimeAtRisk, "ack at risk, longest ms", "The age of the oldest ack that such a power loss would " +
-		"have undone."},
+	{TimeAtRisk, "ack at risk, longest ms", "The age of the oldest ack that a power loss would have " +
+		"undone, at any of the moments that were tried."},
 	{ProduceP50, "produce p50, ms", median + produceTime},
 	{ProduceP99, "produce p99, ms", tail + produceTime},
 	{DeliveryP50, "to delivery p50, ms", median + deliveryTime},
