@@ -235,8 +235,8 @@ func (o *OS) rename(oldpath, newpath string) error {
 	if err != nil {
 		return err
 	}
-	// Unlike the system call, package os does not replace an empty directory. It lets a directory be
-	// renamed to another spelling of its name.
+	// Unlike the system call, package os does not replace an empty directory. It lets a directory
+	// be renamed to another spelling of its name.
 	if info, err := o.stat(target); err == nil && info.Dir {
 		if _, err := o.stat(source); err != nil || source == target && oldpath != newpath {
 			return err

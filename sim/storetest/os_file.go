@@ -79,7 +79,8 @@ func (f *File) call(op string, do func() error) error {
 }
 
 // offsetLock returns the lock that a call holds while it depends on an offset. Other tasks run
-// during a file call, and two appends must not find the same end. So all handles of a file share it.
+// during a file call, and two appends must not find the same end. So all handles of a file share
+// the lock.
 func (f *File) offsetLock() *env.Mutex {
 	id := f.id()
 	if f.os.offsets[id] == nil {

@@ -183,6 +183,7 @@ sim/live # runs the commands of its user
 internal/testutil/testframes # edits HTTP headers
 internal/testutil/testsize # reads the environment
 internal/testutil/docgen, docs/site # read and write pages
+sim/storetest # stands in for package os, and so needs its flags and error types
 `
 
 type layer struct {
