@@ -86,6 +86,9 @@ func runCampaign(f flags) int {
 	}
 	if f.shard.Of == 0 {
 		r.requireGoals()
+		if f.goals != goalsIgnore && playsAllErasures(*c) {
+			r.requireErasures()
+		}
 	} else if err := r.writeShard(f.out); err != nil {
 		return cannotRun(err)
 	}

@@ -17,6 +17,7 @@ var profiles = []struct {
 	{workload.ReplicasProfile, "cluster, with replicated topics and lost disks"},
 	{workload.GeneratedProfile, "short random scenarios; --seed writes one to a file, shrunk if it fails"},
 	{workload.EnumeratedProfile, "each state of a message meets each fault; without --seeds, the whole table"},
+	{workload.ErasuresProfile, "each path that removes or overwrites data meets a fault, with something to lose"},
 	{workload.TrackedProfile, "node, with delays, retries and dead letters in every seed"},
 	{workload.TrackedClusterProfile, "cluster, with the same"},
 	{workload.ReclaimProfile, "node, with topics that delete acked messages"},

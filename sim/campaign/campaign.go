@@ -262,6 +262,7 @@ var sampleSeeds = map[workload.Profile]uint64{
 	workload.OrderedClusterProfile: 3,
 	workload.GeneratedProfile:      20,
 	workload.EnumeratedProfile:     30,
+	workload.ErasuresProfile:       uint64(workload.ErasureRuns()),
 }
 
 // sample returns the runs of other profiles that Sample adds.

@@ -118,8 +118,8 @@ func (c *checker) orderedProduce(m *message, t *topic) (found *Call) {
 	return found
 }
 
-// isFirstCopy reports whether k is certainly the first copy that its topic has stored of the message
-// that p has produced. An earlier one may be missing from the time lost on, as after a purge.
+// isFirstCopy reports whether k is certainly the first copy that its topic has stored of the
+// message that p has produced. An earlier one may be missing from the time lost on.
 func (k *storedCopy) isFirstCopy(p *Call, lost time.Duration) bool {
 	m := k.message
 	isEarlier := func(other *storedCopy) bool {

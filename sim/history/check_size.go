@@ -50,7 +50,7 @@ type sizeBounds struct {
 	sent              growth // the most that may have reached it
 	accepted, removed growth // the least that it has is their difference
 	hasRedrives       bool   // which store messages anew, so that sent is no bound
-	hasUnseenEnds     bool   // a message may be removed at once, so that it adds nothing to the least
+	hasUnseenEnds     bool   // some message may have been removed at once
 }
 
 // sizedProduce is a produce that a size limit has let through or refused.

@@ -58,8 +58,8 @@ type Count struct {
 	Judged int `json:"judged"`
 	// Tested is how many of the judged claims then met a fault that they had to survive.
 	Tested int `json:"tested"`
-	// Waived counts the claims that an exception covers, by the Cause of their [Row]. A waived claim
-	// is still judged up to the time of its fault, and most are kept all the same.
+	// Waived counts the claims that an exception covers, by the Cause of their [Row]. A waived
+	// claim is still judged up to the time of its fault, and most are kept all the same.
 	Waived map[string]int `json:"waived,omitempty"`
 	// Happened counts the waived claims that a client has seen broken, such as an ack that was
 	// really undone. It has the keys of Waived.

@@ -146,6 +146,7 @@ func (g *generator) settings() {
 		g.maybe(20, "--idle-after", oneOf(g, "2s", "10s")),
 		g.maybe(30, "--segment-bytes 4096"),
 		g.maybe(30, "--wal-segment-bytes", oneOf(g, 4096, 65536)),
+		g.maybe(15, "--frame-bytes", oneOf(g, 64, 1500)),
 		g.maybe(30, "--wal-prealloc=false"),
 		g.maybe(20, "--ledger-entries 8"),
 		g.maybe(10, "--zstd"),

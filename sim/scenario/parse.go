@@ -42,8 +42,8 @@ type parser struct {
 func newParser(file string) *parser {
 	storage := Storage{
 		CommitInterval: time.Second, TickInterval: 100 * time.Millisecond, IdleAfter: 30 * time.Minute,
-		ScrubInterval: 24 * time.Hour,
-		SegmentBytes:  64 << 20, WALSegmentBytes: 64 << 20, LedgerEntries: 1 << 16, Preallocate: true,
+		ScrubInterval: 24 * time.Hour, FrameBytes: 1 << 20,
+		SegmentBytes: 64 << 20, WALSegmentBytes: 64 << 20, LedgerEntries: 1 << 16, Preallocate: true,
 	}
 	return &parser{Scenario: &Scenario{File: file, Nodes: 1, Storage: storage, produced: map[string]*Step{}}}
 }
@@ -472,6 +472,8 @@ func (p *parser) set(st *Step) error {
 		return errors.New("the tick interval must be at most 100ms")
 	case s.ScrubInterval < time.Second:
 		return errors.New("the scrub interval must be at least 1s")
+	case s.FrameBytes < 1 || s.FrameBytes > 128<<20:
+		return errors.New("a frame must have from 1 byte to 128 MiB")
 	case min(s.SegmentBytes, s.WALSegmentBytes) < 4096 || s.LedgerEntries < 8:
 		return errors.New("a file needs at least 4096 bytes, and a ledger 8 entries")
 	}

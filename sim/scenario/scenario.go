@@ -38,7 +38,7 @@ type Storage struct {
 	CommitInterval, TickInterval, IdleAfter time.Duration
 	ScrubInterval                           time.Duration
 	SegmentBytes, WALSegmentBytes           int64
-	LedgerEntries                           int
+	FrameBytes, LedgerEntries               int
 	Zstd, Preallocate                       bool
 }
 

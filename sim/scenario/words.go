@@ -177,6 +177,7 @@ func storageFlags(p *parser, f *pflag.FlagSet, _ *Step) {
 	f.DurationVar(&s.IdleAfter, "idle-after", s.IdleAfter, "when an unused partition is closed")
 	f.DurationVar(&s.ScrubInterval, "scrub-interval", s.ScrubInterval, "how often a node looks for damage")
 	f.Int64Var(&s.SegmentBytes, "segment-bytes", s.SegmentBytes, "size of a partition's files")
+	f.IntVar(&s.FrameBytes, "frame-bytes", s.FrameBytes, "size at which a commit is split into frames")
 	f.Int64Var(&s.WALSegmentBytes, "wal-segment-bytes", s.WALSegmentBytes, "size of the WAL's files")
 	f.BoolVar(&s.Preallocate, "wal-prealloc", s.Preallocate, "preallocate the WAL's files")
 	f.IntVar(&s.LedgerEntries, "ledger-entries", s.LedgerEntries, "delayed messages kept in memory")

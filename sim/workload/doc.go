@@ -47,6 +47,7 @@
 //	script*.go      situations that chance would rarely produce
 //	play*.go        the part that plays a scenario file, in place of all others
 //	situations*.go  the table of short scenarios that [EnumeratedProfile] plays
+//	erasures.go     the scenarios for the paths that remove or overwrite data
 //	history*.go     the record of what clients saw, which package history judges
 //	check_*.go      the calls of package check; outside.go has those for black boxes
 //	budget.go       limits that turn livelocks and leaks into failures

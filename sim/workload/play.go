@@ -38,6 +38,7 @@ func scenarioPlan(s *scenario.Scenario) plan {
 		Segment: s.Storage.SegmentBytes, WALSegment: s.Storage.WALSegmentBytes,
 		Preallocate: s.Storage.Preallocate, ScrubInterval: s.Storage.ScrubInterval,
 	}
+	p.Frame = s.Storage.FrameBytes
 	if s.Disk != nil { // a volume adds the rest; see volume.syncTime
 		p.Latency.Sync = sim.Range{Max: s.Disk.Latency / 10}
 	}
@@ -160,6 +161,7 @@ func (r *run) tellScenario(err error) error {
 		err = errors.New("a history check timed out")
 	}
 	r.scenario.Promises, r.scenario.Costs, r.scenario.Err = r.promises, r.meter.costs(), err
+	r.countErasure()
 	return err
 }
 

@@ -25,7 +25,8 @@ const (
 
 // calmWords are the steps that hold up no repair.
 var calmWords = []string{
-	"produce", "consume", "ack", "nack", "release", "reject", "extend", "drain", "backup", "sleep", "wait",
+	"produce", "consume", "ack", "nack", "release", "reject", "extend", "drain",
+	"backup", "sleep", "wait",
 }
 
 // disturb starts the deadlines of all repairs again, after the given time.
@@ -88,7 +89,9 @@ func (p *player) hasBadSector() bool {
 	return slices.ContainsFunc(p.damagedFiles, func(t damage) bool { return t.word == "bad-sector" })
 }
 
-func (p *player) isOwner(n *node, key engine.Key) bool { return p.cluster == nil || p.owner(key) == n }
+func (p *player) isOwner(n *node, key engine.Key) bool {
+	return p.cluster == nil || p.owner(key) == n
+}
 
 // hidesRecords reports whether the file that t has hit is still in use, and keeps its node from
 // reading a record.

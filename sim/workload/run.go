@@ -61,7 +61,7 @@ func Profiles() []Profile {
 	list = append(append(list, optionProfiles...),
 		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile,
 		RestoreClusterProfile, NamedProfile, SteadyProfile, SchedulesProfile, FanoutOnlyProfile,
-		GeneratedProfile, EnumeratedProfile)
+		GeneratedProfile, EnumeratedProfile, ErasuresProfile)
 	return append(list, orderedProfiles...)
 }
 
