@@ -80,7 +80,7 @@ type reach struct {
 }
 
 func reachOf(d *diff, reached map[string]int) *reach {
-	goals := check.Goals()
+	goals := campaign.AllGoals()
 	if d != nil {
 		goals = d.Simulated.Goals()
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/sim/campaign"
-	"narad/sim/check"
 )
 
 func TestDiffFindsChangedPackages(t *testing.T) {
@@ -55,7 +54,7 @@ func TestDiffFindsChangedPackages(t *testing.T) {
 // allGoalsBut returns the counts of a campaign that has missed only some goals.
 func allGoalsBut(missed ...string) map[string]int {
 	reached := map[string]int{}
-	for _, g := range check.Goals() {
+	for _, g := range campaign.AllGoals() {
 		reached[g.ID] = 1
 	}
 	for _, id := range missed {

@@ -68,9 +68,12 @@ func belongsTo(g check.Goal, pkg string) bool {
 	return true
 }
 
+// AllGoals returns the goals of the checks, and those of the paths that remove data.
+func AllGoals() []check.Goal { return slices.Concat(check.Goals(), workload.ErasureGoals()) }
+
 // Goals returns the goals of the changed packages.
 func (c Change) Goals() []check.Goal {
-	return slices.DeleteFunc(slices.Clone(check.Goals()), func(g check.Goal) bool {
+	return slices.DeleteFunc(AllGoals(), func(g check.Goal) bool {
 		return !slices.ContainsFunc(c, func(pkg string) bool { return belongsTo(g, pkg) })
 	})
 }
@@ -94,7 +97,10 @@ func Missed(goals []check.Goal, reached map[string]int) []check.Goal {
 func profilesFor(goals []check.Goal) (list []workload.Profile) {
 	for _, g := range goals {
 		p := workload.NodeProfile
-		if g.Scope == check.Cluster {
+		switch {
+		case slices.Contains(workload.ErasureGoals(), g):
+			p = workload.ErasuresProfile
+		case g.Scope == check.Cluster:
 			p = workload.ClusterProfile
 		}
 		if !slices.Contains(list, p) {

@@ -26,7 +26,9 @@ func TestGoalsOfAChange(t *testing.T) {
 	require.True(t, belongsTo(check.Goal{ID: "S-11 torn"}, "committer"))
 	require.False(t, belongsTo(check.Goal{ID: "S-11 torn"}, "wal"))
 	require.True(t, belongsTo(check.Goal{ID: "S-110"}, "wal"), "no area has this goal")
-	require.Equal(t, check.Goals(), Change{"wal", "engine"}.Goals())
+	require.Equal(t, AllGoals(), Change{"wal", "engine"}.Goals())
+	require.Subset(t, Change{"segment"}.Goals(), workload.ErasureGoals())
+	require.Equal(t, []workload.Profile{workload.ErasuresProfile}, profilesFor(workload.ErasureGoals()))
 	require.Empty(t, Change{}.Goals())
 }
 
