@@ -30,7 +30,7 @@ func goalsRequired(how string, c campaign.Campaign) bool {
 
 // scopeOf returns which goals apply to a campaign.
 func scopeOf(c campaign.Campaign) check.Scope {
-	if c.Profile.Base() == workload.ClusterProfile {
+	if c.Profile.MixesCluster() {
 		return check.Cluster
 	}
 	return check.OneNode

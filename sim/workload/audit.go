@@ -31,7 +31,7 @@ func (f *clusterRun) audit() {
 		f.awaitCleanReports()
 		f.checkRetainedState()
 		f.restartInTurn()
-	case !f.plan.hasRestores(): // a restore may leave work that only an operator can end
+	case !f.uses(restoring): // a restore may leave work that only an operator can end
 		f.checkRetainedState()
 	}
 }

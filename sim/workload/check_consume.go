@@ -116,7 +116,7 @@ func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
 	case errors.Is(err, engine.ErrEmpty), errors.Is(err, engine.ErrClosed),
 		errors.Is(err, private.ErrCancelled):
 	case r.stillPlain(c.spec.Name, err):
-	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
+	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.MayDeleteTopics():
 		n.notFound(c.spec.Name, asked)
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):
 		r.fail("INV-29", "%s: a consume from %s returned 410 although it carries no handle: %v",

@@ -15,7 +15,7 @@ func init() {
 // watch periodically checks that leases expire on time (INV-23).
 func (n *node) watch() {
 	for !n.run.stopping {
-		n.run.e.Sleep(n.run.plan.every(700 * time.Millisecond))
+		n.run.e.Sleep(n.run.every(700 * time.Millisecond))
 		if n.engine == nil || n.check.Closed() {
 			continue
 		}
@@ -32,7 +32,7 @@ func (n *node) watchQuiet() {
 		every = grid
 	}
 	for !n.run.stopping {
-		n.run.e.Sleep(n.run.plan.every(every))
+		n.run.e.Sleep(n.run.every(every))
 		switch {
 		case n.engine == nil || !n.proc.Quiet():
 		case n.check.Closed():

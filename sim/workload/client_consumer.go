@@ -11,6 +11,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // This file has the consumers of every run. They consume singly and in batches, and disconnect
@@ -19,7 +20,7 @@ import (
 
 func init() {
 	registerLocalLoop("returner",
-		func(p *plan) bool { return p.Policy.Linger == idlePoint }, (*node).returnLoop)
+		func(p *plan.Plan) bool { return p.Policy.Linger == idlePoint }, (*node).returnLoop)
 	register(always, func(r *run) part {
 		return part{traffic: func() {
 			for range r.plan.Consumers {

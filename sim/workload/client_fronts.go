@@ -1,13 +1,17 @@
 package workload
 
 import (
+	"slices"
+	"time"
+
 	"narad/cluster"
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
 	"narad/env"
+	"narad/sim"
 	"narad/sim/fronts"
-	"slices"
+	"narad/sim/plan"
 )
 
 // Most runs call the engine or the cluster member directly. This file sends the calls of some runs
@@ -16,21 +20,22 @@ import (
 
 // requests is the feature of a run that sends most of its calls through the handlers and package
 // broker.
-const requests feature = "HTTP and SQS requests"
+const requests plan.Name = "HTTP and SQS requests"
 
-// drawFronts gives that feature to one seed in seven, or to three in seven if SQS can serve the
-// topics.
-func (r *run) drawFronts(o Options) {
-	share := uint64(1)
-	if r.uses(durableLeases) || r.uses(ordering) {
-		share = 3
-	}
-	if !r.plan.note(requests, 6-o.Seed%7 < share) {
-		return
-	}
-	if r.mayStretch(o.Profile) {
-		r.plan.Traffic -= r.plan.Traffic / 4 // encoding the requests takes CPU
-	}
+func init() {
+	features.Register(plan.Feature{
+		Name: requests, Stage: plan.Sizes, Share: 14,
+		ShareWith: append(when(durableTopics, 43), when(orderedTopics, 43)...), // SQS can serve those
+		Adjust: func(_ *sim.World, p *plan.Plan) {
+			if p.Has(mixedLoad, replicatedLoad, durableLeases, ordering) && p.Retention < time.Hour {
+				p.Traffic -= p.Traffic / 4 // encoding the requests takes CPU
+			}
+		},
+	})
+}
+
+// openFronts prepares the clients of a run with that feature.
+func (r *run) openFronts() {
 	r.fronts, r.served = fronts.NewClients(r.w), map[*engine.Internals]*fronts.Queue{}
 	if t := &r.plan.Topics[0]; t.DurableLeases || t.Ordered {
 		t.Properties = r.fronts.DrawProperties(t.Ordered)

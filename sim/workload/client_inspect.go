@@ -7,14 +7,18 @@ import (
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // This file has a client that reads a single node's statistics during the traffic. Reading them
 // opens partitions or their files, which must disturb nothing, and the figures must match the
 // checker's model.
 
+const inspecting plan.Name = "statistics"
+
 func init() {
-	registerLocalLoop("inspector", func(p *plan) bool { return p.Inspects }, (*node).inspectLoop)
+	features.Register(plan.Feature{Name: inspecting, Stage: plan.Operators, Share: 25, Needs: onMixedEngine})
+	registerLocalLoop("inspector", func(p *plan.Plan) bool { return p.Has(inspecting) }, (*node).inspectLoop)
 }
 
 // inspectLoop lists the topics and reads their statistics until the traffic ends, as a dashboard or
@@ -59,7 +63,7 @@ func (n *node) scrape(eng *engine.Internals, t metastore.Topic) {
 
 // checkFigures compares the engine's figures with the model at quiescence.
 func (n *node) checkFigures() {
-	if !n.run.plan.Inspects {
+	if !n.run.uses(inspecting) {
 		return
 	}
 	for _, spec := range n.run.plan.Topics {

@@ -11,6 +11,7 @@ import (
 	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // In some runs a careless client sends requests that each break one documented limit. The engine
@@ -18,9 +19,12 @@ import (
 // effect: the other checkers are never told of these messages, topics and settings, so they would
 // fail the run on seeing one.
 
+const misusing plan.Name = "invalid requests"
+
 func init() {
+	features.Register(plan.Feature{Name: misusing, Stage: plan.Operators, Share: 12, Needs: onMixedEngine})
 	registerLocalLoop("careless client",
-		func(p *plan) bool { return p.Misuses }, (*node).misuseLoop)
+		func(p *plan.Plan) bool { return p.Has(misusing) }, (*node).misuseLoop)
 }
 
 // mistake is an invalid request.
@@ -51,7 +55,7 @@ func (n *node) misuse(eng *engine.Internals, spec engine.TopicSpec) {
 		case errors.Is(err, engine.ErrClosed):
 			return
 		case errors.Is(err, engine.ErrNotTracked) && !spec.Tracked:
-		case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
+		case errors.Is(err, engine.ErrTopicNotFound) && r.plan.MayDeleteTopics():
 		case n.faulted && (ioError(err) || errors.Is(err, engine.ErrNotPlaced)):
 			n.check.Waive(check.FailedRequest, check.DiskFault)
 		default:

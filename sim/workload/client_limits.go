@@ -1,10 +1,11 @@
 package workload
 
 import (
-	"cmp"
 	"time"
 
 	"narad/engine"
+	"narad/sim"
+	"narad/sim/plan"
 )
 
 // In some seeds, an operator sets, changes and removes the limits of topics during the traffic:
@@ -13,7 +14,24 @@ import (
 // operator removes all limits before the drain, which would otherwise be too slow.
 
 func init() {
-	register(func(r *run) bool { return r.plan.Throttles }, func(r *run) part {
+	features.Register(
+		plan.Feature{
+			Name: throttling, Stage: plan.Operators, Share: 12, Adjust: throttle,
+			ShareWith: when(tracking, 25), // such a topic can also have limits for its keys
+			Conflicts: []plan.Conflict{
+				plan.Excluding("it demands that every message is delivered at once", steadyLoad),
+				plan.Excluding("a restore may bring back limits that were removed", restoring),
+				plan.Excluding("it needs thousands of leases", wideLoad),
+			},
+		},
+		plan.Feature{
+			Name: limitingSize, Stage: plan.Operators, Share: 50,
+			Needs:     needs(plan.Needing("it is one of the limits", throttling)),
+			Conflicts: conflicts("the history does not count scheduled messages towards a size", scheduling),
+			Adjust:    func(_ *sim.World, p *plan.Plan) { p.Topics[0].MaxSizeBytes = unreachedSize },
+		},
+	)
+	register(func(r *run) bool { return r.uses(throttling) }, func(r *run) part {
 		return part{
 			traffic: func() { r.startLoop("throttler", r.throttler.changeLoop) },
 			heal: func() {
@@ -27,8 +45,8 @@ func init() {
 
 // The features of those seeds.
 const (
-	throttling   feature = "limits"
-	limitingSize feature = "size limit"
+	throttling   plan.Name = "limits"
+	limitingSize plan.Name = "size limit"
 )
 
 const (
@@ -54,46 +72,14 @@ const (
 	initialKeyConcurrency   = 2
 )
 
-// drawThrottling decides whether a plan gets limits. It derives that from the seed instead of
-// drawing a choice, so the seeds without limits are not affected.
-func drawThrottling(seed uint64, p *plan) {
+func throttle(w *sim.World, p *plan.Plan) {
 	first := &p.Topics[0]
-	oneIn := 8
-	if first.IsTracked() {
-		// A tracked topic can also have limits for its keys, so it has twice as much to cover.
-		oneIn = 4
+	if first.IsTracked() && !p.Has(services...) {
+		p.LimitDivisor = fairLimitDivisor
 	}
-	p.Throttles = p.note(throttling, canHaveLimits(p) && derive(seed, "limits", oneIn) == 0)
-	if !p.Throttles {
-		return
-	}
-	if first.IsTracked() && p.service() == "" {
-		p.LimitDivisor = cmp.Or(p.LimitDivisor, fairLimitDivisor)
-	}
-	if first.DurableLeases || derive(seed, "at creation", 2) == 0 {
+	if first.DurableLeases || w.Chance(1, 2) {
 		limitAtCreation(first)
 	}
-	p.LimitsSize = p.note(limitingSize, derive(seed, "size limit", 2) == 0)
-	if p.LimitsSize {
-		first.MaxSizeBytes = unreachedSize
-	}
-}
-
-// canHaveLimits reports whether limits are compatible with the rest of a plan.
-func canHaveLimits(p *plan) bool {
-	switch {
-	case p.service() == steadyLoad:
-		return false // it demands that every message is delivered at once
-	case p.service() == scheduling:
-		return false // the history does not count scheduled messages towards a topic's size
-	case p.hasRestores():
-		return false // a restore may bring back limits that were removed
-	case p.Wide > 0:
-		return false // it needs thousands of leases
-	case p.expiresEarly():
-		return false // the engine refuses to edit a topic with so short a retention
-	}
-	return true
 }
 
 // limitAtCreation gives a topic limits from its creation on. Any limit makes a new topic tracked,
@@ -135,7 +121,7 @@ func noLimits() engine.TopicPatch {
 }
 
 // throttler is the operator who changes the topics' limits. Every run has one, which does nothing
-// unless the plan has Throttles.
+// without the feature throttling.
 //
 // Its methods take the node whose topics they change. In a cluster all nodes share their topics, so
 // each request goes to a random node instead.
@@ -164,7 +150,7 @@ func (t *throttler) drawLimits(spec engine.TopicSpec) engine.TopicPatch {
 	// model only one kind. So set the limits as older releases did. Scenario files cover the change
 	// of kind.
 	patch.ImpliesNothing = true
-	if t.run.plan.LimitsSize {
+	if t.run.uses(limitingSize) {
 		// Payloads have from tens to thousands of bytes, so a small backlog reaches these sizes.
 		patch.MaxSizeBytes = new(pick[int64](w, 300, 300, 3000, 30_000, unreachedSize))
 	}
@@ -226,7 +212,7 @@ func (t *throttler) removeLimits(n *node) {
 // reports as too damaged to be edited.
 func (t *throttler) removeLimitsExcept(n *node, mayRefuse func(topic string) bool) {
 	r := t.run
-	if !r.plan.Throttles {
+	if !r.uses(throttling) {
 		return
 	}
 	for _, spec := range r.plan.Topics {

@@ -12,8 +12,10 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"
+	"narad/sim/plan"
 )
 
 // This file has the operator of a single node, who deletes, recreates, purges and alters topics
@@ -21,7 +23,31 @@ import (
 // changes to each topic name must be linearizable, and a deleted topic must leave nothing behind on
 // disk or in memory.
 
+// topicChanges is the feature of a run whose operator deletes, recreates, purges and alters topics.
+const topicChanges plan.Name = "topic changes"
+
+// mounting makes the directory of the first topic a mount point, which a deletion cannot remove.
+const mounting plan.Name = "mount point"
+
 func init() {
+	features.Register(
+		plan.Feature{
+			Name: topicChanges, Stage: plan.Surroundings, Share: 12, Needs: needs(needsMixedLoad),
+			ShareWith: slices.Concat(when(threeNodes, 33), when(failingDisk, 35), when(stuckPartitions, 40)),
+			Adjust: func(w *sim.World, p *plan.Plan) {
+				if p.Cluster != nil {
+					p.Churn = p.Traffic / time.Duration(1+w.Choose(5))
+				} else if p.Churn == 0 { // a shape or a disk trouble may have chosen a rate
+					p.Churn = p.Traffic / pick[time.Duration](w, 3, 10, 30)
+				}
+			},
+		},
+		plan.Feature{
+			Name: mounting, Stage: plan.Faults, Share: 50,
+			Needs:     needs(needsEngineAlone, plan.Needing("only a deletion notices it", topicChanges)),
+			Conflicts: conflicts("no checker expects a lookup error during a deletion", sharingFiles),
+		},
+	)
 	register(func(r *run) bool { return isSingle(r) && r.plan.Churn > 0 }, func(r *run) part {
 		return part{
 			traffic: func() { r.startLoop("operator", (*node).operateLoop) },

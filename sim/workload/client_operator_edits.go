@@ -7,6 +7,7 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/sim/plan"
 )
 
 // This file has the operator's requests to black-box nodes. No checker has to be told of their
@@ -14,12 +15,39 @@ import (
 
 // The features that steer this operator.
 const (
-	purges  feature = "purges"
-	growth  feature = "growth"
-	editing feature = "edits"
+	purges  plan.Name = "purges"
+	growth  plan.Name = "growth"
+	editing plan.Name = "edits"
 )
 
 func init() {
+	notMixed := plan.Excluding("they have the feature \"topic changes\" instead", mixedLoad, wideLoad)
+	notSteady := plan.Excluding("its deadlines hold only while its topics stay as they are", steadyLoad)
+	features.Register(
+		plan.Feature{
+			Name: purges, Stage: plan.Surroundings, Share: 33,
+			ShareWith: append(when(restoring, 50), when(handingOn, 12)...),
+			Conflicts: []plan.Conflict{
+				notMixed, notSteady, plan.Excluding("they purge topics themselves", durableLeases, namedActions),
+			},
+		},
+		plan.Feature{
+			Name: growth, Stage: plan.Operators, Share: 33, ShareWith: when(restoring, 50),
+			Conflicts: []plan.Conflict{
+				notMixed, notSteady, plan.Excluding("an ordered topic cannot grow", orderedTopics),
+				plan.Excluding("its two topics must have the same partitions", durableLeases),
+				plan.Excluding("it repeats IDs, which a new partition would not recognize", namedActions),
+			},
+		},
+		plan.Feature{
+			Name: editing, Stage: plan.Operators, Share: 33,
+			Conflicts: []plan.Conflict{
+				notMixed, notSteady,
+				plan.Excluding("their judges take a topic's settings from the plan",
+					replicatedLoad, restoring, namedActions),
+			},
+		},
+	)
 	registerLoop("operator", func(r *run) bool { return !r.followed() }, (*node).editLoop)
 }
 

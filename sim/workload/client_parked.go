@@ -4,12 +4,13 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/sim/plan"
 )
 
 // This file adds a crowd of consumers that only wait.
 
 func init() {
-	registerLocalLoop("parked", func(p *plan) bool { return p.Parked > 0 }, (*node).parkLoop)
+	registerLocalLoop("parked", func(p *plan.Plan) bool { return p.Parked > 0 }, (*node).parkLoop)
 }
 
 // parkLoop keeps many consumers parked. Their tasks belong to the process and die with it.

@@ -8,13 +8,25 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/sim/plan"
 )
 
 // This file has an operator who pauses and resumes the delivery of topics. It tells check.Pauses
 // which nodes have confirmed a pause, and those must deliver nothing until the resume.
 
+const pausing plan.Name = "pauses"
+
 func init() {
-	register(func(r *run) bool { return r.plan.Pauses }, func(r *run) part {
+	features.Register(plan.Feature{
+		Name: pausing, Stage: plan.Operators, Share: 33,
+		ShareWith: append(when(mixedLoad, 12), when(durableLeases, 50)...),
+		Conflicts: []plan.Conflict{
+			plan.Excluding("it pauses its topics in a script of its own", steadyLoad),
+			plan.Excluding("a restore may bring back a pause", restoring),
+			plan.Excluding("it needs all of its short traffic to fill a slot", wideLoad),
+		},
+	})
+	register(func(r *run) bool { return r.uses(pausing) }, func(r *run) part {
 		return part{
 			traffic: func() { r.startLoop("pauser", (*node).pauseLoop) },
 			heal: func() {

@@ -59,7 +59,7 @@ func (n *node) newBatch(spec engine.TopicSpec, count int) []engine.Message {
 		if n.run.isTracked(spec) {
 			n.addAttributes(id, spec, &batch[i])
 		}
-		if keys := count / 5; spec.Ordered && keys > n.run.plan.keys() { // a key's messages go one by one
+		if keys := count / 5; spec.Ordered && keys > n.run.plan.KeyCount() { // a key's messages go one by one
 			batch[i].Key = fmt.Append(nil, "key", n.run.w.Choose(keys))
 		}
 	}
@@ -73,7 +73,7 @@ func (n *node) newMessage(spec engine.TopicSpec) (id int, m engine.Message) {
 	m = engine.Message{Topic: spec.Name, Payload: payload}
 	switch way := r.w.Choose(3); {
 	case way == 0 || spec.Ordered:
-		m.Key = []byte(r.pad(keyBytes, fmt.Sprint("key", r.w.Choose(r.plan.keys()))))
+		m.Key = []byte(r.pad(keyBytes, fmt.Sprint("key", r.w.Choose(r.plan.KeyCount()))))
 	case way == 1:
 		m.Partition = engine.Pin(int32(r.w.Choose(spec.Partitions)))
 	}
@@ -173,13 +173,13 @@ func (n *node) checkProduceError(batch []engine.Message, err error, asked env.In
 	r, topic := n.run, batch[0].Topic
 	switch {
 	case errors.Is(err, engine.ErrClosed), r.stillPlain(topic, err):
-	case errors.Is(err, engine.ErrTopicFull) && r.plan.LimitsSize:
+	case errors.Is(err, engine.ErrTopicFull) && r.uses(limitingSize):
 	case isUnavailable(err) && r.cluster.explains(n, topic, engine.AnyPartition, err, asked):
 	case n.refusedAfterFault(err, asked) && slices.ContainsFunc(batch, isPinned):
 		// While a node refuses a topic after a disk error, it still accepts unpinned messages into
 		// a spill log. Only pinned ones may fail.
 		n.check.Waive(check.FailedProduce, check.DiskFault)
-	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
+	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.MayDeleteTopics():
 		n.notFound(topic, asked)
 	case errors.Is(err, engine.ErrTopicNotFound):
 		r.fail("INV-02", "%s: topic %s is gone: %v", n, topic, err)

@@ -1,17 +1,32 @@
 package workload
 
-import "time"
+import (
+	"time"
+
+	"narad/sim"
+	"narad/sim/plan"
+)
 
 // A scrub reads a node's files in the background to find damage. This file runs scrubs during the
 // traffic, so that their reads race with commits, retention, compaction, moves, purges and the
 // copying of replicas. A scrub must not mistake any of those for damage: in a run without damage,
 // any finding fails the run (INV-37).
 
+func init() {
+	features.Register(plan.Feature{
+		Name: "scrubs", Stage: plan.Storage, Share: 50,
+		Adjust: func(w *sim.World, p *plan.Plan) {
+			p.Scrubs = pick(w, 10*time.Second, 2*time.Second)
+			p.ScrubRate = pick[int64](w, 0, 128<<10) // a slow scrub is overtaken by more changes
+		},
+	})
+}
+
 // scrubOften requests one scrub after another until the traffic ends. It does not use the engine's
 // own schedule, because that would go on afterwards and keep the node from coming to rest.
 func (n *node) scrubOften() {
 	r := n.run
-	for r.e.Sleep(time.Second); !r.stopping && !r.draining; r.e.Sleep(r.randomWait(r.plan.every(r.plan.Scrubs))) {
+	for r.e.Sleep(time.Second); !r.stopping && !r.draining; r.e.Sleep(r.randomWait(r.every(r.plan.Scrubs))) {
 		n.beginScrub()
 	}
 }

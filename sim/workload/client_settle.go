@@ -226,7 +226,7 @@ func (c *consumer) settled(h held, op private.AckOp, err error, asked env.Instan
 	case errors.Is(err, engine.ErrNoDeadLetterTopic), r.stillPlain(c.spec.Name, err):
 	case errors.Is(err, engine.ErrInvalid) && h.needsSetting && r.plan.Retention > 0:
 		// A delay beyond the retention was refused.
-	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
+	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.MayDeleteTopics():
 		n.notFound(c.spec.Name, asked)
 	case r.cluster.explains(n, c.spec.Name, partition, err, asked):
 	case n.check.WaiveDiskError(check.FailedSettle, err):

@@ -17,9 +17,6 @@ import (
 // Besides what a single node must do, a healed cluster must become ready by itself (AVL-05), finish
 // its moves and membership changes, and report itself as healthy.
 
-// ClusterProfile runs three to five nodes that share a metastore. Clients may use any node.
-const ClusterProfile Profile = "cluster"
-
 // clusterRun is the state of a run whose nodes form a cluster. A service also uses it for a
 // single node, which then has its own metastore and no network.
 type clusterRun struct {
@@ -88,11 +85,8 @@ func (f *clusterRun) committed(before, after *metastore.State) {
 
 // setUp waits for the nodes to start, and creates the topics.
 func (f *clusterRun) setUp() {
-	for _, name := range f.plan.Cluster.Features {
+	for _, name := range f.plan.Features {
 		f.goal(FeatureGoal + string(name))
-	}
-	for _, name := range f.plan.Mix {
-		f.goal(FeatureGoal + name)
 	}
 	if !f.followed() { // a group takes long to form on a bad network
 		f.w.Net().Configure(healthyNet)

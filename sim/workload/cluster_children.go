@@ -14,6 +14,7 @@ import (
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // A child topic gets a copy of every message of its parent. This file has an operator who attaches,
@@ -21,7 +22,14 @@ import (
 // the parent's partitions, and crashes nodes in the middle of a copy. check.Children checks that
 // each child gets the messages that it is owed, and duplicates only for a cause (INV-33).
 
+// children is the feature of a cluster whose first topic has child topics.
+const children plan.Name = "children"
+
 func init() {
+	features.Register(plan.Feature{
+		Name: children, Stage: plan.Surroundings, Share: 50, Needs: needs(needsPeers),
+		Conflicts: conflicts("their checks take a child's copies for repeats", services...),
+	})
 	registerInCluster((*run).followed, withChildren)
 }
 
@@ -35,7 +43,7 @@ type fanoutOperator struct {
 
 // withChildren adds local children.
 func withChildren(f *clusterRun) part {
-	if !f.has(children) {
+	if !f.uses(children) {
 		return part{}
 	}
 	y := &fanoutOperator{

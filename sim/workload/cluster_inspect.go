@@ -8,19 +8,26 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/env"
+	"narad/sim/plan"
 )
 
 // Operators act on what the cluster reports about itself, so this file checks the statistics of
 // topics and the status of members. During the traffic, reports must always be well formed, and
 // must be true unless there is a fault. After the drain they must be exact (OBS-11).
 
+// dashboard is the feature of a cluster whose statistics and members are polled.
+const dashboard plan.Name = "dashboard"
+
 func init() {
+	features.Register(plan.Feature{
+		Name: dashboard, Stage: plan.Surroundings, Share: 50, Needs: needs(needsPeers, needsMixedLoad),
+	})
 	registerInCluster((*run).followed, withDashboard)
 }
 
 // withDashboard polls the reports until the traffic ends, in the runs that have that feature.
 func withDashboard(f *clusterRun) (p part) {
-	if !f.has(dashboard) {
+	if !f.uses(dashboard) {
 		return p
 	}
 	p.traffic = func() {

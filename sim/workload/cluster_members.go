@@ -205,7 +205,7 @@ func (f *clusterRun) loseLeaver(n *node) {
 // other strikes need three.
 func (f *clusterRun) forget(n *node) {
 	// Forgetting a node loses the messages in its WAL, just as wiping its volume does.
-	if f.plan.excludes("wipe") {
+	if excludes(&f.plan, "wipe") {
 		return
 	}
 	keepsEnough := func(s *metastore.State) error {
@@ -394,7 +394,7 @@ func (f *clusterRun) intoTheMove() {
 
 // move moves a partition. Most moves are aborted or hit by a fault on their source or target.
 func (f *clusterRun) move(_ *node, d time.Duration) {
-	if f.plan.hasReplicas() {
+	if f.plan.HasReplicas() {
 		f.strikeLeader(d)
 		return
 	}
@@ -414,7 +414,7 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 	f.intoTheMove()
 	switch {
 	case !f.w.Chance(3, 4):
-	case f.plan.service() != "" && f.w.Chance(1, 2): // no fault, so nothing excuses a lost lease
+	case f.uses(services...) && f.w.Chance(1, 2): // no fault, so nothing excuses a lost lease
 	case f.w.Chance(9, 10):
 		name := pick(f.w, "down", "down", "isolate", "one way", "pause", "replica", "disk", "wipe",
 			"decommission")
@@ -509,7 +509,7 @@ func (f *clusterRun) sourceAway() {
 	// Sometimes keep the source from freezing the partition, so that it commits and acks more
 	// records after the target has made its copy. Despite the promotion, children must get all of
 	// those records, and consumers the unacked ones.
-	serving := f.has(children) || f.w.Chance(1, 2)
+	serving := f.uses(children) || f.w.Chance(1, 2)
 	if serving {
 		defer f.intercept(from, wire.OpSeal, func(*rpc.Request) (wire.Message, error) {
 			return nil, wire.Errorf(wire.Unavailable, "intercepted")

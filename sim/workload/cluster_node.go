@@ -49,7 +49,7 @@ const (
 
 // capacity returns the size of a disk in bytes, or 0 if it is unlimited and reports none.
 func (f *clusterRun) capacity() int64 {
-	if f.has(spaceFloor) {
+	if f.uses(spaceFloor) {
 		return 256 << 20
 	}
 	return 0
@@ -64,7 +64,7 @@ func (f *clusterRun) registerNode(n *node) {
 	n.hungSince = env.Forever
 	n.m.OnCall = func(op sim.Op, path string) { f.beforeFileCall(n, op, path) }
 	n.m.Disk().SetCapacity(f.capacity())
-	if f.has(clockSkew) {
+	if f.uses(clockSkew) {
 		by := pick(f.w, 0, time.Hour, -time.Hour)
 		n.m.JumpWall(by)
 		if time.Duration(n.m.Wall()-f.nodes[0].m.Wall()).Abs() > 59*time.Minute {
@@ -180,7 +180,7 @@ func (f *clusterRun) configure(n *node, e *env.Env, o *clusternode.Options) {
 	}
 	o.Engine.MinFreeBytes = minFree
 	o.Engine.Stalled = func() bool { return n.hungSince < f.e.Now().Add(-stallTimeout) }
-	if f.plan.expiresEarly() {
+	if f.uses(earlyExpiry) {
 		o.Engine.RetentionInterval = time.Second
 	}
 	o.AckWindow, o.Fanout, o.Remote = c.AckWindow, f.fanout, f.far.settings(n, e)
@@ -210,7 +210,7 @@ func (n *node) close(eng *engine.Internals) error {
 		defer n.closeStore()
 		return eng.Close()
 	}
-	if q := n.run.served[eng]; q != nil && n.run.plan.service() != "" {
+	if q := n.run.served[eng]; q != nil && n.run.uses(services...) {
 		q.Drain()
 	}
 	err := n.member.Close()

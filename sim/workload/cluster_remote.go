@@ -17,13 +17,21 @@ import (
 	"narad/internal/record"
 	"narad/sim/check"
 	"narad/sim/model"
+	"narad/sim/plan"
 )
 
 // A remote child copies a topic to another Narad cluster over HTTP. This file models that other
 // cluster, which is slow, refuses requests and loses responses. cluster_remote_admin.go has the
 // operator of the link, and cluster_remote_repeats.go the check for duplicates.
 
+// remoteChild is the feature of a cluster whose first topic has a child in another cluster.
+const remoteChild plan.Name = "remote child"
+
 func init() {
+	features.Register(plan.Feature{
+		Name: remoteChild, Stage: plan.Surroundings, Share: 25,
+		Needs: needs(needsPeers, plan.Needing("only their checks judge it", mixedLoad, replicatedLoad)),
+	})
 	registerInCluster(always, withRemoteChild)
 }
 
@@ -91,7 +99,7 @@ const remoteLatency = 40 * time.Millisecond
 
 // withRemoteChild adds a remote cluster to the runs that have that feature.
 func withRemoteChild(f *clusterRun) part {
-	if !f.has(remoteChild) {
+	if !f.uses(remoteChild) {
 		return part{}
 	}
 	c := &remoteCluster{

@@ -13,7 +13,7 @@
 //
 //   - A choice is one random number drawn from the World. Choices are recorded for replay and
 //     shrinking, and 0 is the most benign value. Adding a draw shifts all later choices, and so
-//     changes what every seed does. The function derive decides from the seed without a draw.
+//     changes what every seed does. Features are selected from the seed without a draw.
 //   - A feature is an optional part of a plan, such as tracked topics or a remote child.
 //   - A part is the code of a feature, which the driver calls in each phase.
 //   - A node is followed if its checker has a model of each partition, and else a black box.
@@ -34,10 +34,11 @@
 //
 // # Where to start
 //
-// Read plan.go, which shows what a seed decides, then driver.go and part.go. The files with one
+// Read package plan, which shows what a seed decides, then driver.go and part.go. The files with one
 // prefix share a subject:
 //
-//	plan*.go        what a seed draws before the run begins, and the limits that shrinking sets
+//	features.go     the catalog of features, and the topologies; profiles.go has the profiles
+//	plan*.go        features that only adjust the plan, and the limits that shrinking sets
 //	node.go         one machine with its engine and its checker
 //	cluster*.go     several nodes, with their members, child topics and operators
 //	client_*.go     the traffic: producers, consumers and operators

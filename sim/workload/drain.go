@@ -80,7 +80,7 @@ func (r *run) drainUntil(pending func() string) {
 	r.startAll("drainer", func(p *part) func() { return p.drain })
 
 	rule := "INV-02"
-	if r.plan.hasReplicas() {
+	if r.plan.HasReplicas() {
 		rule = "REP-02"
 	}
 	limit := r.drainLimit(r.messages.Len()) + r.copyTime()

@@ -2,13 +2,11 @@ package workload
 
 import (
 	"reflect"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/sim"
 	"narad/sim/disk"
 )
 
@@ -21,7 +19,11 @@ func TestPlansDiffer(t *testing.T) {
 			name, f := prefix+v.Type().Field(i).Name, v.Field(i)
 			switch f.Kind() {
 			case reflect.Struct:
-				see(name+".", f)
+				if v.Type().Field(i).Anonymous {
+					see(prefix, f)
+				} else {
+					see(name+".", f)
+				}
 			case reflect.Slice:
 				if values[name] == nil {
 					values[name] = map[any]bool{}
@@ -36,33 +38,13 @@ func TestPlansDiffer(t *testing.T) {
 		}
 	}
 	for seed := uint64(1); seed <= 1500; seed++ {
-		policy := policyOf(seed, NodeProfile)
-		see("", reflect.ValueOf(planFor(sim.New(sim.Options{Seed: seed, Policy: policy}), seed, policy, NodeProfile)))
+		see("", reflect.ValueOf(newRun(Options{Seed: seed}).plan))
 	}
-	fixed := map[string]bool{"Cluster": true, "Machines": true, "Parked": true, "FromFile": true, "ScrubInterval": true, "Policy.ChangeGap": true, "Latency.Meta.Min": true, "Latency.Meta.Max": true, "Latency.Stall.Max": true}
+	fixed := map[string]bool{"Machines": true, "Parked": true, "FromFile": true, "ScrubInterval": true, "Policy.ChangeGap": true, "Latency.Meta.Min": true, "Latency.Meta.Max": true, "Latency.Stall.Max": true}
 	for name, seen := range values { // order-free: each on its own
 		require.True(t, fixed[name] || len(seen) > 1, "%s is the same in every plan", name)
 	}
 	require.Len(t, values["Personality"], len([]disk.Personality{disk.Adversarial, disk.Ordered}))
-}
-
-// The node profile combines every feature with every disk fault.
-func TestDimensionsMeet(t *testing.T) {
-	met := map[[2]string]bool{}
-	for seed := uint64(1); seed <= 6000; seed++ {
-		policy := policyOf(seed, NodeProfile)
-		p := planFor(sim.New(sim.Options{Seed: seed, Policy: policy}), seed, policy, NodeProfile)
-		for _, a := range p.Mix {
-			for _, b := range p.Mix {
-				met[[2]string{a, b}] = true
-			}
-		}
-	}
-	for _, o := range diskTroubles {
-		for _, f := range slices.Concat(sharedFeatures, []feature{topicChanges, inspecting}) {
-			require.True(t, met[[2]string{string(o.name), string(f)}], "%s never meets %s", f, o.name)
-		}
-	}
 }
 
 func TestUnusedAPI(t *testing.T) {

@@ -218,10 +218,10 @@ func (f *clusterRun) breakDisk(n *node) (end func()) {
 func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	kind := pick(f.w, faultKinds...)
 	// Most guarantees of these runs depend on the ledgers, so hit those often.
-	if f.plan.service() != "" && f.w.Chance(1, 2) {
+	if f.uses(services...) && f.w.Chance(1, 2) {
 		kind = ledgerFaults
 	}
-	if f.plan.Lasting {
+	if f.uses(lastingFaults) {
 		kind, d = f.drawLasting(), max(d, lastingTime)
 		f.clients.Go("operator", func() { f.changeDirectories(n, d) })
 	}
@@ -231,7 +231,7 @@ func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	n.m.SetFaults(plan)
 	f.during(d, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults)
 	// Crash at once, before a retry can repeat the write that has failed.
-	if f.plan.service() != "" && f.w.Chance(1, 2) {
+	if f.uses(services...) && f.w.Chance(1, 2) {
 		f.inflict("crash", n, 0)
 	}
 }

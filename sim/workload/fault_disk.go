@@ -12,6 +12,7 @@ import (
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // This file injects the disk faults that Narad promises to survive: failed reads, writes and syncs,
@@ -19,15 +20,33 @@ import (
 // failing calls at a random rate, a period can aim faults at single calls that are too rare to be
 // hit by chance. Clients may get errors meanwhile, but no accepted message may be lost.
 
+const (
+	failingDisk  plan.Name = "diskfault"
+	everyFault   plan.Name = "any fault"
+	sharingFiles plan.Name = "fewfiles"
+)
+
 func init() {
-	registerLocalLoop("faults", func(p *plan) bool { return p.FaultGap > 0 }, (*node).faultWindows)
+	some, every := diskTrouble(failingDisk, 12, diskFaults), diskTrouble(everyFault, 8, anyFault)
+	some.ShareWith = when(swarming, 66)
+	every.Brings = []plan.Name{topicChanges}
+	features.Register(
+		some, every, diskTrouble(sharingFiles, 9, fewFiles),
+		// The pages that a failed sync has left in the cache then vanish in the middle of a recovery.
+		plan.Feature{
+			Name: "frequent page eviction", Stage: plan.Faults, Share: 50,
+			Needs:  needs(plan.Needing("it is aimed at failed syncs", failingDisk, everyFault)),
+			Adjust: func(_ *sim.World, p *plan.Plan) { p.Evict = 250_000 },
+		},
+	)
+	registerLocalLoop("faults", func(p *plan.Plan) bool { return p.FaultGap > 0 }, (*node).faultWindows)
 	registerLocalLoop("lookup errors",
-		func(p *plan) bool { return p.LookupErrors }, (*node).lookupErrors)
+		func(p *plan.Plan) bool { return p.LookupErrors }, (*node).lookupErrors)
 }
 
 // diskFaults injects periods of disk faults that the delivery contract must survive. Each run
 // enables a subset of the fault kinds.
-func diskFaults(w *sim.World, p *plan) {
+func diskFaults(w *sim.World, p *plan.Plan) {
 	p.FaultGap = pick(w, 200*time.Millisecond, time.Second)
 	p.Traffic = min(p.Traffic, 25*time.Second)
 	switch w.Choose(8) {
@@ -65,7 +84,7 @@ func diskFaults(w *sim.World, p *plan) {
 	p.Aimed = pick(w, 3, 10, 20)
 	p.FaultyStarts = w.Choose(2) == 1
 	// The metastore writes only when topics change, so its faults need churn.
-	if w.Choose(2) == 1 {
+	if p.Has(topicChanges) {
 		p.Churn = pick(w, time.Second, 300*time.Millisecond)
 		p.IdleAfter = pick(w, 0, time.Second)
 		p.Segment = pick[int64](w, 1<<14, 1<<12)
@@ -74,7 +93,7 @@ func diskFaults(w *sim.World, p *plan) {
 
 // anyFault enables every kind of fault on every kind of file, in a run that creates, closes and
 // removes as many files as possible.
-func anyFault(w *sim.World, p *plan) {
+func anyFault(w *sim.World, p *plan.Plan) {
 	p.Faults = nil
 	for i := range faultKinds {
 		p.Faults = append(p.Faults, i)
@@ -114,7 +133,7 @@ func drawFaults(w *sim.World) (kinds []int) {
 
 // fewFiles makes many partitions share very few consumer.ahead descriptors, and makes path lookups
 // fail occasionally.
-func fewFiles(w *sim.World, p *plan) {
+func fewFiles(w *sim.World, p *plan.Plan) {
 	p.Files = 1 + w.Choose(2)
 	p.LookupErrors = true
 	if w.Choose(5) == 0 {
@@ -222,7 +241,7 @@ var faultKinds = []faultKind{
 func (n *node) faultWindows() {
 	r := n.run
 	for {
-		gap := r.plan.every(r.plan.FaultGap)
+		gap := r.every(r.plan.FaultGap)
 		r.sleep(r.duration(gap/10, gap))
 		if r.stopping || r.draining {
 			return
@@ -237,7 +256,7 @@ func (n *node) faultWindows() {
 				faultKinds[faultsNamed("a full disk")[0]])
 		}
 		least := time.Duration(0)
-		if r.plan.Lasting {
+		if r.uses(lastingFaults) {
 			kind, least = r.drawLasting(), lastingTime
 		}
 		plan := kind.plan(pick(r.w, 30_000, 300_000, 1_000_000))
@@ -258,7 +277,7 @@ func (n *node) faultWindows() {
 		if r.plan.Reclaim || r.plan.Retention > 0 {
 			n.aimAtRemoval()
 		}
-		if r.plan.lacksIDMemory() {
+		if r.lacksIDMemory() {
 			n.aimAtRoll()
 		}
 		if percent(r.w, 30) {
@@ -438,7 +457,7 @@ func (n *node) dieAfterCall() { n.m.ArmCrash(sim.ProcessCrash, 2) }
 func (n *node) lookupErrors() {
 	r := n.run
 	for !r.stopping {
-		r.sleep(r.randomWait(r.plan.every(300 * time.Millisecond)))
+		r.sleep(r.randomWait(r.every(300 * time.Millisecond)))
 		if !n.inService() || r.stopping {
 			continue
 		}

@@ -1,28 +1,29 @@
 package workload
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"narad/env"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
-// A race window of microseconds seldom overlaps a timeout, a tick or a fault. A third of the seeds
-// of the node and cluster profiles therefore hold tasks for up to seconds, at a random subset of
-// the points. A hold is a fault, during which no deadline applies.
+// A race window of microseconds seldom overlaps a timeout, a tick or a fault. Some runs therefore
+// hold tasks for up to seconds, at a random subset of the points. A hold is a fault, during which
+// no deadline applies.
 
-// holds reports whether a seed of the profile holds tasks.
-func (p Profile) holds(seed uint64) bool {
-	mixed := p.Base() == NodeProfile || p.Base() == ClusterProfile
-	return mixed && derive(seed, "holds", 3) == 0
+func init() {
+	features.Register(plan.Feature{
+		Name: "holds", Stage: plan.Faults, Share: 33, Adjust: drawHolds,
+		Needs: needs(plan.Needing("only their checks lift their deadlines for a hold", mixedLoad, wideLoad)),
+	})
 }
 
 // drawHolds picks the points at which tasks are held. Windows that race with each other tend to be
 // in one package, so it takes most points of one package, and a few of the others.
-func drawHolds(w *sim.World, p *plan) {
+func drawHolds(w *sim.World, p *plan.Plan) {
 	all := points
 	if p.Tracked.Entries > 0 {
 		all = slices.Concat(all, trackedPoints)
@@ -44,13 +45,6 @@ func drawHolds(w *sim.World, p *plan) {
 		}
 	}
 	p.HoldFor = pick(w, 400*time.Millisecond, 2*time.Second, 2*time.Second, 8*time.Second)
-}
-
-func (p plan) describeHolds() string {
-	if len(p.Holds) == 0 {
-		return ""
-	}
-	return fmt.Sprintf(" hold for=%v at=%q", p.HoldFor, p.Holds)
 }
 
 // hold is the machine's Hold: it returns how long to hold the task that has reached a point. After

@@ -6,12 +6,22 @@ import (
 
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 // The saved index of a log's newest segment is only a hint, which a node must verify before it
 // relies on it (LOG-26). While a node is down, some runs therefore damage that index, delete it or
 // put another in its place. No checker waives anything for that, and the node must report no damage
 // (INV-37).
+
+const spoiledIndex plan.Name = "spoiled indexes"
+
+func init() {
+	features.Register(plan.Feature{
+		Name: spoiledIndex, Stage: plan.Sizes, Share: 67,
+		Needs: needs(plan.Needing("only then is a short log long enough for a saved index", tightLimits)),
+	})
+}
 
 // spoilIndexes changes about half of the saved indexes of a node that is down.
 func (n *node) spoilIndexes() {

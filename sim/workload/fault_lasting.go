@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -8,6 +9,7 @@ import (
 
 	"narad/engine/topicdir"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 // Ordinary disk faults seldom test the retry of an operation with several steps. A fault that
@@ -16,22 +18,24 @@ import (
 // seconds, while topics are deleted and purged. An operation then gets halfway again and again, and
 // each retry must cope with what the last one left.
 
-const lastingFaults feature = "lasting faults"
+const lastingFaults plan.Name = "lasting faults"
 
-// prolongFaults gives some seeds lasting faults instead of their usual disk faults. Like setUp, it
-// draws no choice.
-func prolongFaults(seed uint64, p *plan) {
-	switch {
-	case p.Cluster == nil && p.FaultGap > 0 && derive(seed, "lasting faults", 3) == 0:
-		if p.Churn == 0 {
-			p.Churn = p.Traffic / 10
-		}
-	case p.Cluster != nil && p.Churn > 0 && derive(seed, "lasting faults", 4) == 0:
+func init() {
+	features.Register(plan.Feature{
+		Name: lastingFaults, Stage: plan.Faults, Share: 30, Adjust: prolongFaults,
+		Needs: needs(
+			plan.Needing("it takes the place of other disk faults", failingDisk, everyFault, oneMember, threeNodes),
+			plan.Needing("it is aimed at deletions and purges", engineAlone, topicChanges, durableLeases),
+		),
+	})
+}
+
+func prolongFaults(_ *sim.World, p *plan.Plan) {
+	if p.Cluster == nil {
+		p.Churn = cmp.Or(p.Churn, p.Traffic/10)
+	} else if p.Churn > 0 {
 		p.Cluster.Strikes = append(p.Cluster.Strikes, "disk", "disk", "disk")
-	default:
-		return
 	}
-	p.Lasting = p.note(lastingFaults, true)
 }
 
 // lastingPaths are the kinds of paths that a lasting fault affects.

@@ -15,6 +15,7 @@ import (
 	"narad/sim/check"
 	"narad/sim/disk"
 	"narad/sim/model"
+	"narad/sim/plan"
 	"narad/wal"
 )
 
@@ -24,14 +25,19 @@ import (
 // The run ends there. Until then everything is checked, except that a disk that has lied waives all
 // but the anyDiskInvariants.
 
+const (
+	garbageSectors plan.Name = "garbage"
+	lyingDisk      plan.Name = "lies"
+)
+
 func init() {
-	registerLocalLoop("lies", func(p *plan) bool { return p.Lies > 0 }, (*node).lieLoop)
+	features.Register(diskTrouble(garbageSectors, 2, garbage), diskTrouble(lyingDisk, 4, lies))
+	registerLocalLoop("lies", func(p *plan.Plan) bool { return p.Lies > 0 }, (*node).lieLoop)
 }
 
 // garbage lets a power loss leave arbitrary bytes in sectors that had no durable contents
 // (violating D5).
-func garbage(w *sim.World, p *plan) {
-	p.Garbage = true
+func garbage(w *sim.World, p *plan.Plan) {
 	p.Size = pick(w, 300, 3000, 20000) // records that span several sectors
 	p.Think = pick(w, 20*time.Millisecond, 100*time.Millisecond)
 	p.Traffic = min(p.Traffic, 20*time.Second)
@@ -40,7 +46,7 @@ func garbage(w *sim.World, p *plan) {
 // lies makes the disk acknowledge a write and its sync but lose or misdirect the write. Messages
 // may be lost. The guarantees that rest on memory and checksums must still hold: no double lease,
 // no wrong ack accepted, no invented message, and no hang or panic.
-func lies(w *sim.World, p *plan) {
+func lies(w *sim.World, p *plan.Plan) {
 	p.Lies = pick(w, 10, 300)
 	p.Evict = pick(w, 1000, 50_000)
 	p.Think = pick(w, 20*time.Millisecond, 100*time.Millisecond)
@@ -48,9 +54,10 @@ func lies(w *sim.World, p *plan) {
 	p.Segment = pick[int64](w, 1<<14, 1<<12)
 }
 
-func (p plan) loss() disk.Loss { return disk.Loss{TornGarbage: p.Garbage, Fresh: true} }
+func (r *run) loss() disk.Loss { return disk.Loss{TornGarbage: r.uses(garbageSectors), Fresh: true} }
 
-func (p plan) machineFaults() sim.FaultPlan {
+func (r *run) machineFaults() sim.FaultPlan {
+	p := &r.plan
 	if p.Lies > 0 {
 		return sim.FaultPlan{LostWrite: p.Lies, Misdirected: p.Lies, BitRot: p.Lies / 10}
 	}
@@ -94,7 +101,7 @@ var lyingFaults = []sim.Fault{sim.LostWrite, sim.Misdirected, sim.BitRot}
 func (n *node) lieLoop() {
 	r := n.run
 	for !r.stopping {
-		r.sleep(r.randomWait(r.plan.every(300 * time.Millisecond)))
+		r.sleep(r.randomWait(r.every(300 * time.Millisecond)))
 		if r.stopping {
 			return
 		}

@@ -8,6 +8,7 @@ import (
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/plan"
 	"narad/sim/quorum"
 )
 
@@ -15,19 +16,25 @@ import (
 // with an uncertain outcome may or may not take effect, but the history of each topic name must
 // stay linearizable.
 
-// MetadataFaultsProfile runs churn on a replicated metastore. Sometimes there is no leader, or
-// the leader is lost during a change. The change then commits immediately, later or never, and the
-// node's replica lags.
-const MetadataFaultsProfile Profile = "metadata-faults"
+// failingMetadata is churn on a replicated metastore. Sometimes there is no leader, or the leader is
+// lost during a change. The change then commits immediately, later or never, and the node's replica
+// lags.
+const failingMetadata plan.Name = "metadata faults"
 
-func metadataFaults(w *sim.World, p *plan) {
+func init() {
+	f := shape(failingMetadata, 0, metadataFaults)
+	f.Brings = []plan.Name{topicChanges}
+	features.Register(f)
+}
+
+func metadataFaults(w *sim.World, p *plan.Plan) {
 	churn(w, p)
 	p.Churn = pick(w, time.Second, 200*time.Millisecond)
 }
 
 // openEngine opens a single node's engine, on a replica of the quorum if the profile has one.
 func (n *node) openEngine(e *env.Env) (*engine.Internals, error) {
-	if n.run.plan.hasMetadataFaults() {
+	if n.run.uses(failingMetadata) {
 		if n.quorum == nil {
 			n.quorum = quorum.New(n.run.w)
 			n.quorum.Inject = n.metastoreFault

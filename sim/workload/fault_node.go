@@ -7,17 +7,25 @@ import (
 	"narad/engine"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // This file has the nemesis of a single node, which crashes, pauses and stops it. A randomly timed
 // fault seldom hits a narrow window, so most of these are aimed: at a point, at a sync, or at a
 // stop while acks or consumes are in progress. A graceful stop must keep every ack (INV-10).
 
+// interrupting is the feature of a run whose process is killed just before syncs.
+const interrupting plan.Name = "interrupted syncs"
+
 func init() {
+	features.Register(plan.Feature{
+		Name: interrupting, Stage: plan.Faults, Share: 20, Needs: onMixedEngine,
+		Conflicts: conflicts("a reroute needs a process that lives for seconds", stuckPartitions, outageWithIDs),
+	})
 	registerLocalLoop("nemesis", everyPlan, (*node).nemesis)
 	registerLocalLoop("interrupter",
-		func(p *plan) bool { return p.Interrupts && p.Crashes > 0 }, (*node).interruptLoop)
-	register(func(r *run) bool { return isSingle(r) || r.plan.service() != "" }, func(r *run) part {
+		func(p *plan.Plan) bool { return p.Has(interrupting) && p.Crashes > 0 }, (*node).interruptLoop)
+	register(func(r *run) bool { return isSingle(r) || r.uses(services...) }, func(r *run) part {
 		return part{lastFaults: r.nodes[0].crashIfSpared}
 	})
 }
@@ -227,7 +235,7 @@ func (n *node) stopGracefully() (stopped bool) {
 			n.engine = nil
 			n.recordStopped()
 			n.check.Stopped() // from this instant, a crash loses nothing
-			if n.run.plan.Misuses {
+			if n.run.uses(misusing) {
 				n.useClosed(eng)
 			}
 		} else if n.check.WaiveDiskError(check.FailedStop, err) ||

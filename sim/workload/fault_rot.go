@@ -14,19 +14,23 @@ import (
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
+	"narad/sim/plan"
 )
 
 // This file damages the partition logs of a running single node, with flipped bits and unreadable
 // pages. The checkers are told exactly which frames were hit. The node may lose the messages in
 // those frames, and must deliver all others.
 
+const rotting plan.Name = "rot"
+
 func init() {
-	registerLocalLoop("rot", func(p *plan) bool { return p.Rot > 0 }, (*node).rotLoop)
+	features.Register(diskTrouble(rotting, 4, rot))
+	registerLocalLoop("rot", func(p *plan.Plan) bool { return p.Rot > 0 }, (*node).rotLoop)
 }
 
 // rot occasionally flips a bit in a stored frame, permanently. Only that frame's messages may be
 // lost (LOG-11, LOG-12). In some runs a page becomes unreadable too, and costs the frames in it.
-func rot(w *sim.World, p *plan) {
+func rot(w *sim.World, p *plan.Plan) {
 	p.Rot = pick(w, 300*time.Millisecond, time.Second, 3*time.Second)
 	p.Segment = pick[int64](w, 64<<20, 1<<14, 1<<12)
 	p.Think = pick(w, 20*time.Millisecond, 100*time.Millisecond)
@@ -78,7 +82,7 @@ func (n *node) rotLoop() {
 		n.failReadsForAWhile()
 	}
 	for !r.stopping {
-		r.sleep(r.randomWait(r.plan.every(r.plan.Rot)))
+		r.sleep(r.randomWait(r.every(r.plan.Rot)))
 		if r.stopping || n.engine == nil || !r.mayStrike() {
 			continue
 		}
@@ -105,7 +109,7 @@ func (n *node) failReadsForAWhile() {
 		n.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isPartitionLog})
 		wait(badSectorTime)
 		if !r.draining {
-			n.m.SetFaults(r.plan.machineFaults())
+			n.m.SetFaults(r.machineFaults())
 		}
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/sim"
 	"narad/sim/model"
+	"narad/sim/plan"
 )
 
 // This file makes single partitions fail every file call while the rest of the disk works. The
@@ -16,21 +17,36 @@ import (
 // can recognize a duplicate, so they wait in a dedup log. No message may be lost, and the node must
 // recover without a restart.
 
+const (
+	stuckPartitions plan.Name = "stuck"
+	outageWithIDs   plan.Name = "an outage with IDs"
+)
+
 func init() {
+	features.Register(diskTrouble(stuckPartitions, 7, stuck), plan.Feature{
+		Name: outageWithIDs, Stage: plan.Operators, Share: 33, Adjust: outlastOutage,
+		Needs: append(needs(plan.Needing("only a tracked topic has a dedup log", tracking)), onMixedEngine...),
+		Conflicts: []plan.Conflict{
+			{Stages: []plan.Stage{plan.Disk}, Reason: "a machine has one fault plan"},
+			plan.Excluding("the partition must be there when it recovers", topicChanges),
+			plan.Excluding("their traffic is too short, or too sparse", inLockstep, bigPayloads, crowding,
+				parking, swarming, batching, hoursOfRetention, retentionGaps),
+		},
+	})
 	registerLocalLoop("stuck partitions",
-		func(p *plan) bool { return p.Stuck > 0 }, (*node).stuckLoop)
+		func(p *plan.Plan) bool { return p.Stuck > 0 }, (*node).stuckLoop)
 }
 
 // stuck makes one partition after another fail every operation, for long enough that the engine
 // reroutes its messages. Sometimes all of a topic's partitions fail, so that messages are spilled.
 // The other partitions must keep working, with and without restarts.
-func stuck(w *sim.World, p *plan) {
+func stuck(w *sim.World, p *plan.Plan) {
 	p.Stuck = pick(w, 5*time.Second, 12*time.Second)
 	p.Traffic = max(p.Traffic, 20*time.Second)
 	p.Crashes = min(p.Crashes, w.Choose(6))
 	p.Segment = pick[int64](w, 1<<14, 1<<12, 64<<20)
 	// Spill logs must disappear with their topics.
-	if w.Choose(3) == 0 {
+	if p.Has(topicChanges) {
 		p.Churn = 3 * time.Second
 	}
 	// With slow syncs, a spill log is usually being written when its partition recovers.
@@ -42,6 +58,18 @@ func stuck(w *sim.World, p *plan) {
 	for i := range p.Topics {
 		p.Topics[i].Partitions = max(2, p.Topics[i].Partitions)
 	}
+}
+
+// outlastOutage aims at the hardest race of a dedup log: between appending to it and emptying it
+// when its partition recovers. That needs a process that outlives the outage, so there is no crash.
+func outlastOutage(_ *sim.World, p *plan.Plan) {
+	p.Stuck, p.Crashes = 5*time.Second, 0
+	p.Topics[0].Partitions = max(2, p.Topics[0].Partitions)
+	holdAroundOutages(p)
+}
+
+func holdAroundOutages(p *plan.Plan) {
+	p.Holds, p.HoldFor = append(p.Holds, outagePoints...), max(p.HoldFor, 4*time.Second)
 }
 
 // failEverything fails every operation under dir, or only the writes if reads is false. It
@@ -61,7 +89,7 @@ func (n *node) stuckLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
-		r.sleep(r.randomWait(r.plan.every(time.Second)))
+		r.sleep(r.randomWait(r.every(time.Second)))
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
 		// A run has time for only one or two outages, so with tracked topics most are made to
 		// produce a dedup log. Only a partition with a healthy sibling gets one, and only in a long

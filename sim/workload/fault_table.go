@@ -1,10 +1,12 @@
 package workload
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 // This file has the one table of faults, which random runs, scenario files and the short situations
@@ -489,7 +491,7 @@ func localFaults() (list []fault) {
 type Exclusion struct {
 	Faults  []string
 	Reason  string // names the runs
-	applies func(*plan) bool
+	applies func(*plan.Plan) bool
 }
 
 // Exclusions lists every reason for which a run does not draw a fault.
@@ -499,7 +501,7 @@ var exclusions = []Exclusion{
 	{
 		[]string{"frozen and cut off", "hung followers"},
 		"a topic with one copy has no leader",
-		func(p *plan) bool { return !p.hasReplicas() },
+		func(p *plan.Plan) bool { return !p.HasReplicas() },
 	},
 	{
 		[]string{
@@ -507,38 +509,43 @@ var exclusions = []Exclusion{
 			"bad links", "replica", "election", "join", "decommission", "move",
 		},
 		"a single node has no peers",
-		func(p *plan) bool { return p.Machines == 1 },
+		func(p *plan.Plan) bool { return p.Machines == 1 },
 	},
 	{
 		[]string{"wipe"},
 		"with one copy, the checkers of leases, order, named actions, steady load, " +
 			"schedules and fanout-only parents cannot tell which messages a volume took with it",
-		func(p *plan) bool { return p.service() != "" && !p.hasReplicas() },
+		func(p *plan.Plan) bool { return p.Has(services...) && !p.HasReplicas() },
 	},
 	{
 		[]string{"clock"},
 		"a delay child rightly waits for a clock that was set back (TIM-03), and no drain waits an hour",
-		func(p *plan) bool {
-			return p.Cluster.has(children) || p.service() == steadyLoad && len(p.Topics) > 1
+		func(p *plan.Plan) bool {
+			return p.Has(children) || p.Has(steadyLoad) && p.Has(likeChild)
 		},
 	},
 	{
 		[]string{"clock"},
 		"the cluster profile leaves retention under clock steps to the single-node profiles",
-		func(p *plan) bool { return p.Cluster.has(retention) },
+		func(p *plan.Plan) bool { return p.Has(retention) },
+	},
+	{
+		[]string{"clock"},
+		"a run that waits for a retention to pass would wait longer after a clock was set back",
+		func(p *plan.Plan) bool { return p.Has(outlastingRetention) },
 	},
 	{
 		[]string{"clock"},
 		"the judge of restores, and of tracked topics in the replicas profile, " +
 			"measures delays and the windows of IDs in true time",
-		func(p *plan) bool {
-			return p.hasRestores() || p.service() == "" && p.hasReplicas() && p.Topics[0].Tracked
+		func(p *plan.Plan) bool {
+			return p.Has(restoring) || p.Has(replicatedLoad) && p.Has(tracking)
 		},
 	},
 }
 
 // excludes reports whether the run must not have the named fault.
-func (p *plan) excludes(fault string) bool {
+func excludes(p *plan.Plan, fault string) bool {
 	return slices.ContainsFunc(exclusions, func(e Exclusion) bool {
 		return slices.Contains(e.Faults, fault) && e.applies(p)
 	})
@@ -561,7 +568,7 @@ func (f *clusterRun) strike(name string, n *node, d time.Duration) {
 // inflict applies the named fault if the run may have it now, and returns when it is over.
 func (f *clusterRun) inflict(name string, n *node, d time.Duration) {
 	fault := faultNamed(name)
-	if f.plan.excludes(name) || fault.losesVolume && !f.canReplace(n) {
+	if excludes(&f.plan, name) || fault.losesVolume && !f.canReplace(n) {
 		return
 	}
 	if !f.tryEnterPart(faultPart, "strike: "+name) {
@@ -576,21 +583,10 @@ func (f *clusterRun) inflict(name string, n *node, d time.Duration) {
 func (f *clusterRun) announce(name string) { f.nodes[0].check.Goal(FaultGoal + name) }
 
 // workload names the clients and the topology of a run that draws from the table, or returns "".
-func (p *plan) workload() string {
-	name := string(p.service())
-	switch {
-	case p.Cluster == nil || p.FromFile:
+func (r *run) workload() string {
+	if r.plan.Cluster == nil || r.plan.FromFile {
 		return ""
-	case p.hasRestores():
-		name = "restores"
-	case name == "":
-		name = "mixed"
 	}
-	switch {
-	case p.Machines == 1:
-		return name + ", one node"
-	case p.hasReplicas():
-		return name + ", three copies"
-	}
-	return name + ", one copy"
+	topology, workload := r.plan.Features[0], r.plan.Features[1]
+	return fmt.Sprintf("%s, %s", workload, topology)
 }

@@ -8,6 +8,7 @@ import (
 
 	"narad/engine"
 	"narad/sim"
+	"narad/sim/plan"
 	"narad/sim/scenario"
 )
 
@@ -21,24 +22,25 @@ func TestWorkloadsDrawEveryFault(t *testing.T) {
 		OrderedProfile: 100, OrderedClusterProfile: 100, OrderedReplicasProfile: 100,
 	} {
 		for seed := range seeds {
-			p := newRun(Options{Profile: profile, Seed: seed}).plan
-			if p.workload() == "" {
+			r := newRun(Options{Profile: profile, Seed: seed})
+			p := &r.plan
+			if r.workload() == "" {
 				continue
 			}
 			for _, fault := range FaultNames() {
-				if !p.excludes(fault) {
-					allowed[pair{p.workload(), fault}] = true
+				if !excludes(p, fault) {
+					allowed[pair{r.workload(), fault}] = true
 				}
 			}
 			for _, fault := range p.Cluster.Strikes {
-				if !p.excludes(faultNamed(fault).name) {
-					drawn[pair{p.workload(), fault}] = true
+				if !excludes(p, faultNamed(fault).name) {
+					drawn[pair{r.workload(), fault}] = true
 				}
 			}
 		}
 	}
 	require.Equal(t, allowed, drawn)
-	for _, f := range []feature{durableLeases, ordering, namedActions, steadyLoad} {
+	for _, f := range []plan.Name{durableLeases, ordering, namedActions, steadyLoad} {
 		for _, fault := range []string{"join", "decommission", "one way", "clock"} {
 			require.Contains(t, drawn, pair{string(f) + ", one copy", fault})
 			require.Contains(t, drawn, pair{string(f) + ", three copies", fault})
@@ -63,17 +65,6 @@ func TestExclusionsNameFaults(t *testing.T) {
 	for _, e := range Exclusions() {
 		require.Subset(t, FaultNames(), e.Faults, e.Reason)
 	}
-}
-
-// These two decisions once read the same bit of the same hash.
-func TestLastingFaultsMeetEachLimit(t *testing.T) {
-	divisors := map[int]bool{}
-	for seed := range uint64(1000) {
-		if p := newRun(Options{Profile: ClusterProfile, Seed: seed}).plan; p.Lasting {
-			divisors[p.LimitDivisor] = true
-		}
-	}
-	require.Len(t, divisors, 3)
 }
 
 // A directory sync that is in progress as the faults end may still fail. The node then needs its

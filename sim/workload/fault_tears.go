@@ -94,7 +94,7 @@ func (n *node) listen(checker func(engine.Event)) func(engine.Event) {
 
 // mayBeDamaged reports whether anything other than a node may have changed a file.
 func (r *run) mayBeDamaged() bool {
-	return r.worn || r.plan.hasRestores() || slices.ContainsFunc(r.nodes, func(n *node) bool {
+	return r.worn || r.uses(restoring) || slices.ContainsFunc(r.nodes, func(n *node) bool {
 		return n.mayBeEdited || n.garbage || n.m.Disk().Lied()
 	})
 }
@@ -103,6 +103,6 @@ func (r *run) mayBeDamaged() bool {
 // recording it. A service has no such scripts, and a scenario records its damage.
 func (r *run) allowEdits() {
 	for _, n := range r.nodes {
-		n.mayBeEdited = n.mayBeEdited || r.scenario == nil && r.plan.service() == ""
+		n.mayBeEdited = n.mayBeEdited || r.scenario == nil && !r.uses(services...)
 	}
 }

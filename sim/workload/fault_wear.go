@@ -13,11 +13,21 @@ import (
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/model"
+	"narad/sim/plan"
 )
 
 // In some runs the data directory suffers wear while the node is down: bytes that the node can do
 // without are damaged, and other programs leave files behind. No checker waives anything for that.
 // The node must start, lose no message, repeat none, and leave the foreign files alone (INV-36).
+
+const wearing plan.Name = "damage at rest"
+
+func init() {
+	features.Register(plan.Feature{
+		Name: wearing, Stage: plan.Faults, Share: 17, Needs: onMixedEngine,
+		Conflicts: conflicts("on such a disk no byte is certain to be redundant", lyingDisk, rotting, garbageSectors),
+	})
+}
 
 const walDir = "data/ingress/produce"
 

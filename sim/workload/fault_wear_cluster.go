@@ -72,7 +72,7 @@ func (f *clusterRun) wearCursors(n *node) {
 // again. For that, the record must go to the same partition as before, with the same origin, and
 // the first copy must still be there.
 func (f *clusterRun) childrenRecognize() bool {
-	if f.far != nil || f.plan.Reclaim || f.has(retention) {
+	if f.far != nil || f.plan.Reclaim || f.uses(retention) {
 		return false
 	}
 	s := f.quorum.State()

@@ -198,7 +198,7 @@ func (h *recorder) compare(before, after *metastore.State) {
 				v.Parent, v.LinkPaused = "", false
 				h.edited(v, after)
 			}
-			if h.run.plan.hasRestores() {
+			if h.run.uses(restoring) {
 				h.revivals[was.ID] += 0 // marks it as ended; a restore may revive it
 			}
 		}
@@ -293,7 +293,7 @@ func (h *recorder) settingsOf(s *metastore.State, t *metastore.Topic) history.To
 // ending is called before a request to purge or delete a topic. Call finished if that succeeds.
 func (h *recorder) ending(topic string) (finished func()) {
 	t, _ := h.metadata().Topic(topic)
-	return func() { h.finished[t.ID] = t.ID != "" && !h.run.plan.hasRestores() }
+	return func() { h.finished[t.ID] = t.ID != "" && !h.run.uses(restoring) }
 }
 
 // attaching is called before each request to attach a child.

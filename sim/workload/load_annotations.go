@@ -7,15 +7,24 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/sim"
+	"narad/sim/plan"
 )
 
-// A third of the runs with tracked topics give messages typed attributes, and topics an owner, a
+// Some runs with tracked topics give messages typed attributes, and topics an owner, a
 // schema, properties and tags. The engine only stores these, so the check is that they come back
 // unchanged, and that concurrent edits lose no tag (SQS-21).
 
 const topicOwner = "owner"
 
-func annotateTopics(p *plan) {
+func init() {
+	features.Register(plan.Feature{
+		Name: "attributes and tags", Stage: plan.Topics, Share: 33, Adjust: annotateTopics,
+		Needs: needs(needsMixedLoad, plan.Needing("only a tracked topic stores attributes", tracking)),
+	})
+}
+
+func annotateTopics(_ *sim.World, p *plan.Plan) {
 	p.Annotated = true
 	for i := range p.Topics {
 		if spec := &p.Topics[i]; spec.Tracked {

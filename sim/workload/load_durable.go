@@ -10,45 +10,31 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/engine/private"
-	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/model"
+	"narad/sim/plan"
 )
 
-// This file adds durable leases, which must survive restarts, moves and failovers. Some seeds of
-// the node, cluster and replicas profiles have them.
+// This file adds durable leases, which must survive restarts, moves and failovers.
 //
 // Beside the usual consumers, one client uses the queue as an SQS consumer would: with receipts of
 // any age, and through any node. The history judges what it is told.
 
-func init() { registerInCluster(using(durableLeases), withDurableLeases) }
+// durableLeases is the feature of such a run.
+const durableLeases plan.Name = "receipts"
 
-// hasDurableLeases reports whether a seed runs this workload: one in 16 of the node and cluster
-// profiles, and one in 8 of the tracked and replicas profiles. With replicas, the seed must not
-// starve tasks. Starvation can depose a leader at any time, and the waivers for those failovers
-// would leave nothing to check.
-func (p Profile) hasDurableLeases(seed uint64, policy sim.Policy) bool {
-	if p == ReplicasProfile {
-		return seed%8 == 6 && !policy.Starve
-	}
-	mixed := p.Base() == NodeProfile || p.Base() == ClusterProfile
-	return (mixed && seed%16 == 14) || (p.tracks() && seed%16 == 6)
+func init() {
+	f := service(durableLeases, 6, drawDurable, tracking, durableTopics, editing)
+	f.ShareWith = when(threeReplicas, 9)
+	features.Register(f)
+	registerInCluster(using(durableLeases), withDurableLeases)
 }
 
-// durablePlan returns the plan of a run with durable leases. Its second topic gets the same
-// messages as the first, so that forge can try the first topic's receipts on it.
-func durablePlan(w *sim.World, policy sim.Policy, profile Profile) plan {
-	p := servicePlan(w, durableLeases, policy, 1)
-	spec := engine.TopicSpec{
-		Name: "queue", Partitions: 1 + w.Choose(2), DurableLeases: true, Visibility: 3 * time.Second,
-		MaxInFlight: engine.MaxDurableLeases, DeleteAcked: w.Chance(1, 3) || profile.reclaims(),
-	}
-	if profile.Base() == ClusterProfile || profile == ReplicasProfile {
-		p.Machines = 3
-	}
-	if profile == ReplicasProfile {
-		spec.Replicas = metastore.ReplicationFactor
-	}
+// drawDurable draws two topics. The second gets the same messages as the first, so that forge can
+// try the first topic's receipts on it.
+func drawDurable(w *sim.World, p *plan.Plan) {
+	spec := serviceTopic(p, "queue", 1+w.Choose(2))
+	spec.MaxInFlight = engine.MaxDurableLeases
 	other := spec
 	other.Name = "other"
 	p.Topics = []engine.TopicSpec{spec, other}
@@ -58,11 +44,7 @@ func durablePlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 	p.Tracked.Delayed, p.Tracked.Horizon = pick(w, 0, 30), 20*time.Second
 	p.Policy.Linger = pick(w, "", "engine: run written, not in the ledger", "engine: reserved, not read")
 	p.Policy.LingerFor = 60 * time.Millisecond
-	p.Pauses = p.note(pausing, w.Chance(1, 2))
-	p.Lasting = profile != ReplicasProfile && w.Chance(1, 4)
-	p.note(editing, true)
-	drawServiceFaults(w, &p, time.Hour)
-	return p
+	drawServiceFaults(w, p, time.Hour)
 }
 
 // durableRun is the state of a run with durable leases.

@@ -12,6 +12,7 @@ import (
 	"narad/engine/private"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 // This file has a parent that finishes its messages once its children have them (FAN-17), and an
@@ -21,68 +22,38 @@ import (
 // The nodes are black boxes. At the end the setting is turned off and every topic is drained, so
 // the history sees each message that has left too early. This file checks that the others do leave.
 
-func init() { registerInCluster(using(handingOn), withFanoutOnly) }
-
-// FanoutOnlyProfile runs that workload. Its seeds alternate between one node, three nodes with one
-// copy, and three copies.
-const FanoutOnlyProfile Profile = "fanout-only"
+func init() {
+	features.Register(service(handingOn, 6, drawFanoutOnly, tracking), plan.Feature{
+		Name: outlastingRetention, Stage: plan.Surroundings, Share: 45, ShareWith: when(threeNodes, 12),
+		Needs:     needs(plan.Needing("it is a step of that workload", handingOn)),
+		Conflicts: conflicts("the heartbeats of their groups make an hour too expensive", threeReplicas),
+	})
+	registerInCluster(using(handingOn), withFanoutOnly)
+}
 
 // handingOn is the feature of such a run.
-const handingOn feature = "a fanout-only parent"
+const handingOn plan.Name = "a fanout-only parent"
 
 // outlastingRetention is the feature of a run in which all messages get older than the retention.
-const outlastingRetention feature = "no workers for a retention"
+const outlastingRetention plan.Name = "no workers for a retention"
 
 // finishLimit bounds the time in which a healthy parent catches up. It allows for the leases and
 // delays that the traffic has left.
 const finishLimit = time.Minute
 
-// fanoutOnlyBase returns the profile whose topology a seed of this workload uses, or "" if the seed
-// runs another. One seed in 16 of the node, cluster and replicas profiles runs this one.
-func (p Profile) fanoutOnlyBase(seed uint64, policy sim.Policy) Profile {
-	bases := []Profile{NodeProfile, ClusterProfile, ReplicasProfile}
-	switch {
-	case p == FanoutOnlyProfile:
-		p = bases[seed%3]
-	case seed%16 != 3 || !slices.Contains(bases, p):
-		return ""
-	}
-	if p == ReplicasProfile && policy.Starve { // see hasDurableLeases
-		return ClusterProfile
-	}
-	return p
-}
-
-// fanoutOnlyPlan returns the plan of a run with handingOn. The first topic is the parent.
-func fanoutOnlyPlan(w *sim.World, policy sim.Policy, base Profile) plan {
-	p := servicePlan(w, handingOn, policy, 3)
+// drawFanoutOnly draws the parent, and then the topics that may become its children.
+func drawFanoutOnly(w *sim.World, p *plan.Plan) {
 	p.Consumers, p.Think = 0, 1500*time.Millisecond // see startClients
-	spec := engine.TopicSpec{
-		Tracked: true, Ordered: w.Chance(1, 4), DurableLeases: w.Chance(1, 5),
-		Visibility: 3 * time.Second, Retention: time.Hour, DedupWindow: 5 * time.Second,
-	}
-	switch base {
-	case NodeProfile:
-		p.Machines = 1
-	case ReplicasProfile:
-		spec.Replicas = metastore.ReplicationFactor
-	}
-	for _, spec.Name = range []string{"events", "mail", "search", "audit"}[:2+w.Choose(3)] {
-		spec.Partitions, spec.DeleteAcked = 1+w.Choose(2), w.Chance(1, 2)
+	for _, name := range []string{"events", "mail", "search", "audit"}[:2+w.Choose(3)] {
+		spec := serviceTopic(p, name, 1+w.Choose(2))
+		spec.Retention, spec.DedupWindow = time.Hour, 5*time.Second
 		p.Topics = append(p.Topics, spec)
 	}
 	p.Topics[0].FanoutOnly = w.Chance(2, 3)
-	if !spec.Ordered { // with small limits, its lookahead would end at a few stranded messages
-		p.LimitDivisor, p.Tracked.Delayed, p.Tracked.Named = pick(w, 0, 1<<8), pick(w, 0, 30), pick(w, 0, 40)
-		p.note(growth, w.Chance(1, 4))
+	if !p.Has(orderedTopics) {
+		p.Tracked.Delayed, p.Tracked.Named = pick(w, 0, 30), pick(w, 0, 40)
 	}
-	p.note(purges, w.Chance(1, 8))
-	drawServiceFaults(w, &p, time.Second)
-	// Heartbeats make the time of a cluster expensive, and a clock that was set back delays the
-	// age.
-	isCheap := base == NodeProfile || base == ClusterProfile && w.Chance(1, 4)
-	p.note(outlastingRetention, isCheap && !slices.Contains(p.Cluster.Strikes, "clock") && w.Chance(1, 2))
-	return p
+	drawServiceFaults(w, p, time.Second)
 }
 
 // fanoutOnlyRun is the state of a run with handingOn.

@@ -10,77 +10,46 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/env"
-	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // This file adds an operator's actions on single messages, which are named by the
 // entries of a listing. The actions race with workers, and each crash strike comes just after or
 // during a deletion, which it must not undo once it is confirmed.
 
-func init() { registerInCluster(using(namedActions), withNamedActions) }
-
-// NamedProfile has operators list, delete, run, dead-letter and redrive the messages of a plain,
-// tracked or ordered topic while workers consume it, and find and cancel its jobs, under the faults
-// of fault_table.go. Its seeds alternate between one node, three nodes with one copy, and three
-// copies. check.Named and the history judge what clients are told.
-const NamedProfile Profile = "named"
-
-// namedActions is the feature of such a run.
-const namedActions feature = "actions on named messages"
-
-// namedBase returns the profile whose topology a seed of this workload uses, or "" if the seed runs
-// another workload. Besides the seeds of NamedProfile, one in 32 of the node, cluster and replicas
-// profiles runs this one.
-func (p Profile) namedBase(seed uint64, policy sim.Policy) Profile {
-	bases := []Profile{NodeProfile, ClusterProfile, ReplicasProfile}
-	switch {
-	case p == NamedProfile:
-		if p = bases[seed%3]; p == ReplicasProfile && policy.Starve { // see hasDurableLeases
-			return ClusterProfile
-		}
-		return p
-	case seed%32 != 27 || !slices.Contains(bases, p) || (p == ReplicasProfile && policy.Starve):
-		return ""
-	}
-	return p
+func init() {
+	features.Register(service(namedActions, 3, drawNamed))
+	registerInCluster(using(namedActions), withNamedActions)
 }
+
+// namedActions is the workload in which operators list, delete, run, dead-letter and redrive
+// messages while workers consume them, and find and cancel jobs. check.Named and the history judge
+// what clients are told.
+const namedActions plan.Name = "actions on named messages"
 
 // outlastsRun is a delay that only an operator can end.
 const outlastsRun = 24 * time.Hour
 
-// namedPlan returns the plan of a run with namedActions. A tracked topic gets a second topic for
-// its dead letters.
-func namedPlan(w *sim.World, policy sim.Policy, base Profile) plan {
-	p := servicePlan(w, namedActions, policy, 3)
-	p.Consumers, p.Keys, p.LimitDivisor = 1+w.Choose(2), 6, pick(w, 0, 1<<10)
+// drawNamed draws one topic. A tracked one gets a second for its dead letters.
+func drawNamed(w *sim.World, p *plan.Plan) {
+	p.Consumers, p.Keys = 1+w.Choose(2), 6
 	p.Think, p.Pause, p.Wait = 2*time.Second, pick(w, 3*time.Second, 500*time.Millisecond), 0
-	p.Clients = clientMix{Hold: 50, Late: 5, Forget: 5, Nack: 20, Batch: 80, Retry: 40}
+	p.Clients = plan.ClientMix{Hold: 50, Late: 5, Forget: 5, Nack: 20, Batch: 80, Retry: 40}
 	p.Clients.Once = true // a retry could bring back a message that an operator has deleted
 	p.Tracked.Horizon = pick(w, outlastsRun, 40*time.Second)
 	p.Policy.Linger, p.Policy.LingerFor = pick(w, "", deletionPoint, pick(w, trackedPoints...)), 60*time.Millisecond
-	spec := engine.TopicSpec{Name: "jobs", Partitions: 1 + w.Choose(2), Visibility: 3 * time.Second}
-	spec.DeleteAcked = w.Chance(1, 3)
-	switch base {
-	case NodeProfile:
-		p.Machines = 1
-	case ReplicasProfile:
-		spec.Replicas = metastore.ReplicationFactor
-	}
-	switch kind := w.Choose(4); kind {
-	case 0, 1:
-		spec.Tracked, spec.DurableLeases, p.Tracked.Delayed = true, kind == 1, pick(w, 20, 80)
-	case 2:
-		spec.Tracked, spec.Ordered = true, true
+	spec := serviceTopic(p, "jobs", 1+w.Choose(2))
+	if spec.Tracked && !spec.Ordered {
+		p.Tracked.Delayed = pick(w, 20, 80)
 	}
 	p.Topics = []engine.TopicSpec{spec}
 	if spec.Name = "dead"; spec.Tracked {
 		p.Topics = append(p.Topics, spec)
 		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 1000, spec.Name
 	}
-	drawServiceFaults(w, &p, dedupSkew/2)
-	return p
+	drawServiceFaults(w, p, dedupSkew/2)
 }
 
 // namedRun is the state of a run with namedActions.
@@ -94,7 +63,7 @@ type namedRun struct {
 func withNamedActions(f *clusterRun) part {
 	h, ordered := f.recorders[0], f.plan.Topics[0].Ordered
 	n := &namedRun{clusterRun: f, listed: map[string][]private.OpenMessage{}, judge: &check.Named{
-		Now: f.w.Now, Ordered: ordered, Dispatched: !ordered && !f.plan.hasReplicas(),
+		Now: f.w.Now, Ordered: ordered, Dispatched: !ordered && !f.plan.HasReplicas(),
 		Outage: h.hadOutage, MayHaveEndedLease: h.mayHaveEndedLease,
 	}}
 	if len(f.plan.Topics) > 1 && f.w.Chance(1, 2) {
@@ -157,7 +126,7 @@ func (n *namedRun) deleteBeforeCrash() {
 	answered.WaitUntil(pick(n.w, env.Forever, env.Forever, n.e.Now().Add(n.w.Duration(0, 30*time.Millisecond))))
 }
 
-func (n *namedRun) drawKey() []byte { return fmt.Append(nil, "key", n.w.Choose(n.plan.keys())) }
+func (n *namedRun) drawKey() []byte { return fmt.Append(nil, "key", n.w.Choose(n.plan.KeyCount())) }
 
 // giveID gives every message a key, so that one with the same ID can be sent to its partition.
 func (n *namedRun) giveID(id int, m *engine.Message) {

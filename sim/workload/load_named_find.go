@@ -42,7 +42,7 @@ func (n *namedRun) find() {
 
 // findSome searches the drained topic, whose endings have been through all of the run's faults.
 func (n *namedRun) findSome() {
-	for range 2 * n.plan.keys() {
+	for range 2 * n.plan.KeyCount() {
 		n.find()
 	}
 }

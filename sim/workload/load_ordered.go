@@ -10,29 +10,48 @@ import (
 	"narad/engine/private"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 // This file adds ordered topics, which deliver each key's messages one at a time
 // and in order. The history checks that order through all faults. After the drain, scripts check
 // that a stuck key blocks no other, and that a key does not wait for its dead-letter topic.
 
-func init() { registerInCluster(using(ordering), withOrder) }
+func init() {
+	features.Register(
+		service(ordering, 3, drawOrdered, tracking, orderedTopics, editing),
+		plan.Feature{
+			Name: successors, Stage: plan.Operators, Share: 50,
+			Needs: needs(plan.Needing("only that workload settles them in their order", ordering)),
+		},
+		plan.Feature{
+			Name: earlyExpiry, Stage: plan.Surroundings, Share: 25,
+			Needs:     needs(plan.Needing("only that workload ends the retention before the drain", ordering)),
+			Conflicts: conflicts("the engine refuses to edit a topic with so short a retention", pausing, throttling),
+			Adjust: func(w *sim.World, p *plan.Plan) {
+				p.Retention = pick(w, 2*time.Second, 6*time.Second)
+				p.Clients.Once = true // the topic could not recognize the retry of an expired message
+			},
+		},
+		plan.Feature{
+			Name: likeChild, Stage: plan.Topics, Share: 33,
+			ShareWith: append(when(slowestClock, 100), when(steadyLoad, 60)...),
+			Needs:     needs(plan.Needing("only those workloads attach it", ordering, steadyLoad)),
+		},
+	)
+	registerInCluster(using(ordering), withOrder)
+}
 
-// These profiles have concurrent producers and workers on an ordered topic, through any node, under
-// the faults of fault_table.go. Jobs fail, are abandoned, become dead letters and expire. An
-// operator pauses, edits and purges the topic, and an ordered child copies it.
 const (
-	OrderedProfile         Profile = "ordered"
-	OrderedClusterProfile  Profile = "ordered-cluster"
-	OrderedReplicasProfile Profile = "ordered-replicas"
-)
-
-var orderedProfiles = []Profile{OrderedProfile, OrderedClusterProfile, OrderedReplicasProfile}
-
-// The features of those profiles.
-const (
-	ordering   feature = "ordered keys"
-	successors feature = "several messages of a key per response"
+	// ordering is the workload with concurrent producers and workers on an ordered topic. Jobs fail,
+	// are abandoned and become dead letters.
+	ordering   plan.Name = "ordered keys"
+	successors plan.Name = "several messages of a key per response"
+	// earlyExpiry is a retention that is shorter than a user can set, so that messages expire amid
+	// the traffic and the faults.
+	earlyExpiry plan.Name = "early expiry"
+	// likeChild gives the first topic a child of its own kind.
+	likeChild plan.Name = "a child of the same kind"
 )
 
 const orderedChild = "kid"
@@ -48,56 +67,29 @@ var orderedPoints = []string{
 	"engine: ledger read, not written", "cluster: commit received, not stored", servedPoint,
 }
 
-// orderedPlan returns the plan of a run with an ordered topic. The second topic, if there is one,
-// gets its dead letters.
-func orderedPlan(w *sim.World, policy sim.Policy, profile Profile) plan {
-	p := servicePlan(w, ordering, policy, 3)
+// drawOrdered draws an ordered topic, and often a second topic for its dead letters.
+func drawOrdered(w *sim.World, p *plan.Plan) {
 	p.Producers, p.Consumers = 2+w.Choose(2), 2+w.Choose(4)
 	p.Think, p.Pause = pick(w, 2*time.Second, 6*time.Second), 100*time.Millisecond
 	p.Size, p.Keys, p.Annotated = pick(w, 20, 600), pick(w, 2, 5, 12, 60), true
 	p.Clients.Batch, p.Clients.Hold = 30, w.Choose(5)
 	p.Tracked.Entries, p.Tracked.Horizon = pick(w, 8, 64, 1<<16), 500*time.Millisecond
 	p.Policy.Linger, p.Policy.LingerFor = pick(w, orderedPoints...), 60*time.Millisecond
-	if p.note(retention, w.Chance(1, 4)) {
-		p.Retention = pick(w, 2*time.Second, 6*time.Second)
-		p.Clients.Once = true // the topic could not recognize the retry of an expired message
-	}
-	p.Pauses = p.note(pausing, w.Chance(1, 3) && !p.expiresEarly())
-	p.note(editing, true)
-	p.note(purges, w.Chance(1, 3))
-	p.note(children, w.Chance(1, 3))
-	p.note(successors, w.Chance(1, 2))
-	if p.note(tightLimits, w.Chance(1, 3)) {
-		p.LimitDivisor = 1 << 10
-	}
 
-	spec := engine.TopicSpec{
-		Name: "jobs", Partitions: 1 + w.Choose(3), Ordered: true, MaxInFlight: pick(w, 1024, 1024, 3),
-		Visibility: 3 * time.Second, DeleteAcked: p.note(deletingAcked, w.Chance(1, 3)),
-	}
+	spec := serviceTopic(p, "jobs", 1+w.Choose(3))
+	spec.MaxInFlight = pick(w, 1024, 1024, 3)
 	if w.Chance(1, 2) {
 		spec.Backoff = []time.Duration{0, 300 * time.Millisecond}
 	}
-	switch profile {
-	case OrderedProfile:
-		p.Machines = 1
-	case OrderedReplicasProfile:
-		spec.Replicas = metastore.ReplicationFactor
-	}
 	p.Topics = []engine.TopicSpec{spec}
 	if w.Chance(2, 3) {
-		dead := engine.TopicSpec{Name: "dead", Partitions: 2, Tracked: true, Ordered: w.Chance(1, 2)}
-		dead.Replicas, dead.Visibility = spec.Replicas, spec.Visibility
+		dead := serviceTopic(p, "dead", 2)
+		dead.Ordered = w.Chance(1, 2)
 		p.Topics = append(p.Topics, dead)
 		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = pick(w, 6, 3), dead.Name
 	}
-	drawServiceFaults(w, &p, dedupSkew)
-	return p
+	drawServiceFaults(w, p, dedupSkew)
 }
-
-// expiresEarly reports whether the retention is shorter than a user can set it, so that messages
-// expire amid the traffic and the faults. The engine refuses to pause or edit such a topic.
-func (p *plan) expiresEarly() bool { return p.Retention > 0 && p.Retention < time.Hour }
 
 // orderedRun is a run with an ordered topic.
 type orderedRun struct{ *clusterRun }
@@ -111,7 +103,7 @@ func withOrder(f *clusterRun) part {
 		}
 	}
 	// The child gets each key's messages in their order, and so must keep its parent's promises.
-	if f.uses(children) {
+	if f.uses(likeChild) {
 		child := f.plan.Topics[0]
 		child.Name, child.Partitions = orderedChild, 1+f.w.Choose(3)
 		child.MaxDeliveries, child.DeadLetterTopic = 0, ""
@@ -131,10 +123,10 @@ func (o orderedRun) setUp() {
 	o.insist("repeat a topic's setting", func(b *clusternode.Node) error {
 		return errOf(o.nodeOf(b).alterTopic(b.Engine, o.name(), engine.TopicPatch{Ordered: new(!o.unordered)}))
 	})
-	if o.uses(children) {
+	if o.uses(likeChild) {
 		o.ensureLink(o.name(), orderedChild, 0)
 	}
-	if o.plan.expiresEarly() {
+	if o.uses(earlyExpiry) {
 		o.shortenRetention()
 	}
 }
@@ -158,7 +150,7 @@ func (o orderedRun) shortenRetention() {
 
 // endRetention keeps the messages that are produced from now on.
 func (o orderedRun) endRetention() {
-	if o.plan.expiresEarly() {
+	if o.uses(earlyExpiry) {
 		o.insist("end the retention", func(b *clusternode.Node) error {
 			return errOf(b.AlterTopic(o.name(), engine.TopicPatch{Retention: new(time.Duration)}))
 		})
@@ -179,7 +171,7 @@ func (o orderedRun) giveID(id int, m *engine.Message) {
 // that a commit loses its response. It does not with replicas, where that could depose a leader,
 // and the failover would waive as much as a crash.
 func (o orderedRun) mayBreakSession(at *node, _ []int, _ []engine.Message) func(error) {
-	if o.quorum == nil || o.plan.hasReplicas() || o.stopping || !o.w.Chance(1, 5) {
+	if o.quorum == nil || o.plan.HasReplicas() || o.stopping || !o.w.Chance(1, 5) {
 		return nil
 	}
 	peer, after := o.other(at), o.w.Duration(0, 5*time.Millisecond)
@@ -211,7 +203,7 @@ func (o orderedRun) scripts() {
 	if o.tryBeginScript("a stuck key") {
 		o.passStuckKey()
 	}
-	if len(o.plan.Topics) > 1 && o.plan.Topics[1].Ordered && o.quorum != nil && !o.plan.hasReplicas() {
+	if len(o.plan.Topics) > 1 && o.plan.Topics[1].Ordered && o.quorum != nil && !o.plan.HasReplicas() {
 		o.passDeadLetters()
 	}
 }

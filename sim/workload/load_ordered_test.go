@@ -12,7 +12,7 @@ import (
 
 // ORD-11..ORD-16
 func TestOrderedProfiles(t *testing.T) {
-	for _, profile := range orderedProfiles {
+	for _, profile := range []Profile{OrderedProfile, OrderedClusterProfile, OrderedReplicasProfile} {
 		ran := runSeeds(t, profile, testsize.Pick(1, 2, 12))
 		requireRepeatable(t, ran)
 		for _, r := range ran {

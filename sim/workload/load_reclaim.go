@@ -2,18 +2,30 @@ package workload
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"narad/engine"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // This file adds topics that delete their acked messages, and an operator who turns that setting
 // off and on. The ordinary checks show that nothing is deleted too early. The check here is that
 // the space is freed at all: soon after the drain, those topics must be empty on disk (RCL-02).
 
+const deletingAcked plan.Name = "delete acked"
+
 func init() {
+	features.Register(plan.Feature{
+		Name: deletingAcked, Stage: plan.Topics, Share: 33, Adjust: deleteAcked,
+		// A record may be deleted only once every child has it, so that combination is drawn more
+		// often.
+		ShareWith: slices.Concat(when(mixedLoad, 14), when(steadyLoad, 100), when(handingOn, 50),
+			when(restoring, 20), when(children, 50)),
+		Conflicts: conflicts("it keeps one message open, so nothing could be deleted", wideLoad),
+	})
 	register(func(r *run) bool { return r.plan.Switches }, func(r *run) part {
 		return part{
 			traffic: func() { r.startLoop("switcher", (*node).switchLoop) },
@@ -26,20 +38,18 @@ func init() {
 	})
 }
 
-// These profiles run the plans of the node and cluster profiles, with topics that delete acked
-// messages in every seed.
-const (
-	ReclaimProfile        Profile = "reclaim"
-	ReclaimClusterProfile Profile = "reclaim-cluster"
-)
-
 // reclaimLimit bounds the time from the last ack until a quiet topic is empty.
 const reclaimLimit = 2 * time.Minute
 
-func (p Profile) reclaims() bool { return p == ReclaimProfile || p == ReclaimClusterProfile }
-
 // deleteAcked makes the first topic, and most others, delete acked messages.
-func deleteAcked(w *sim.World, p *plan) {
+func deleteAcked(w *sim.World, p *plan.Plan) {
+	if !p.Has(mixedLoad) { // a black box has its own checks of the space
+		for i := range p.Topics {
+			spec := &p.Topics[i]
+			spec.DeleteAcked = spec.DeleteAcked || i == 0 || w.Chance(1, 2)
+		}
+		return
+	}
 	p.Reclaim = true
 	p.Switches = w.Chance(1, 3)
 	p.Segment = pick[int64](w, 1<<12, 1<<12, 1<<12, 64<<20)

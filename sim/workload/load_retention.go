@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 // This file has the plans that last for hours, so that retention removes messages. Consumers fall
@@ -13,20 +14,28 @@ import (
 // They must skip the gap without an error, and no message may be removed too early or kept too long
 // (INV-29). The file also has some helpers for long runs.
 
+const (
+	hoursOfRetention plan.Name = "hours of retention"
+	retentionGaps    plan.Name = "gap" // consumers race for expired messages; see gapLoop
+)
+
 func init() {
+	gaps := shape(retentionGaps, 8, retentionGap)
+	gaps.Brings = []plan.Name{topicChanges}
+	features.Register(shape(hoursOfRetention, 1, shortRetention), gaps)
 	registerLocalLoop("idle watch",
-		func(p *plan) bool { return p.IdleAfter > 0 && p.Retention > 0 }, (*node).watchIdle)
-	registerLocalLoop("burst", func(p *plan) bool { return p.Retention > 0 }, (*node).burstLoop)
-	registerLocalLoop("ages", func(p *plan) bool { return p.Retention > 0 }, (*node).watchAges)
-	registerLocalLoop("tuner", func(p *plan) bool { return p.Retention > 0 }, (*node).tuneLoop)
-	registerLocalLoop("reader", func(p *plan) bool { return p.Retention > 0 }, (*node).readLoop)
-	registerLocalLoop("gaps", func(p *plan) bool { return p.Gaps }, (*node).gapLoop)
-	registerLocalLoop("wall clock", func(p *plan) bool { return p.WallJumps }, (*node).clockLoop)
+		func(p *plan.Plan) bool { return p.IdleAfter > 0 && p.Retention > 0 }, (*node).watchIdle)
+	registerLocalLoop("burst", func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).burstLoop)
+	registerLocalLoop("ages", func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).watchAges)
+	registerLocalLoop("tuner", func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).tuneLoop)
+	registerLocalLoop("reader", func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).readLoop)
+	registerLocalLoop("gaps", func(p *plan.Plan) bool { return p.Has(retentionGaps) }, (*node).gapLoop)
+	registerLocalLoop("wall clock", func(p *plan.Plan) bool { return p.WallJumps }, (*node).clockLoop)
 }
 
 // shortRetention runs hours of sparse traffic with a one-hour retention. Consumers stay away until
 // they fall behind, and in some runs the wall clock jumps.
-func shortRetention(w *sim.World, p *plan) {
+func shortRetention(w *sim.World, p *plan.Plan) {
 	p.Tick = 100 * time.Millisecond // shorter ticks over hours would be slow to simulate
 	p.Retention = time.Hour
 	p.Traffic = 3*time.Hour + w.Duration(0, 150*time.Minute)
@@ -51,9 +60,8 @@ func shortRetention(w *sim.World, p *plan) {
 
 // retentionGap runs quiet hours with a few episodes, in which several consumers arrive together at
 // a partition whose oldest messages have expired or whose topic is being purged.
-func retentionGap(w *sim.World, p *plan) {
+func retentionGap(w *sim.World, p *plan.Plan) {
 	p.Retention = time.Hour
-	p.Gaps = true
 	p.Traffic = 3*time.Hour + w.Duration(0, 40*time.Minute)
 	p.Producers, p.Consumers = 1, 1
 	p.Think = pick(w, time.Minute, 4*time.Minute)
@@ -220,8 +228,8 @@ func (n *node) tuneLoop() {
 
 // every stretches the interval of a periodic check or fault in runs that last hours, which would
 // otherwise be too slow to simulate.
-func (p *plan) every(d time.Duration) time.Duration {
-	if p.Retention >= time.Hour {
+func (r *run) every(d time.Duration) time.Duration {
+	if r.plan.Retention >= time.Hour {
 		return 300 * d
 	}
 	return d

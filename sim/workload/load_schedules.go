@@ -1,9 +1,7 @@
 package workload
 
 import (
-	"cmp"
 	"errors"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,19 +12,26 @@ import (
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/history"
+	"narad/sim/plan"
 )
 
 // This file gives topics schedules, and aims faults at their runs. The models of check.Node know
 // only messages that a client has sent, so the nodes are black boxes, and the history is the judge.
 
-func init() { registerInCluster(using(scheduling), withSchedules) }
+func init() {
+	features.Register(service(scheduling, 3, drawSchedules, tracking), plan.Feature{
+		Name: hoursOfSchedules, Stage: plan.Surroundings,
+		Needs: needs(plan.Needing("it prolongs that workload", scheduling)),
+	})
+	registerInCluster(using(scheduling), withSchedules)
+}
 
-// SchedulesProfile runs two schedules through hours of faults and a change to or from summer time.
-// Its seeds alternate between one node, three nodes with one copy, and three copies.
-const SchedulesProfile Profile = "schedules"
-
-// scheduling is the feature of such a run.
-const scheduling = feature(SchedulesProfile)
+const (
+	// scheduling is the workload that runs two schedules through faults, and through a change to or
+	// from summer time. It lasts minutes, unless the run also has hoursOfSchedules.
+	scheduling       plan.Name = "schedules"
+	hoursOfSchedules plan.Name = "hours of schedules"
+)
 
 // The points between the steps of a run.
 const (
@@ -44,45 +49,20 @@ var summerChanges = []struct{ zone, at, cron string }{
 	{"Australia/Lord_Howe", "2027-04-03T15:00:00Z", "59 1 * * *"},
 }
 
-// scheduledBase returns the profile whose topology a seed of this workload uses, or "" if the seed
-// runs another. One seed in 32 of the node, cluster and replicas profiles runs a few minutes of it.
-func (p Profile) scheduledBase(seed uint64) Profile {
-	bases := []Profile{NodeProfile, ClusterProfile, ReplicasProfile}
-	switch p = cmp.Or(p, NodeProfile); {
-	case p == SchedulesProfile:
-		return bases[seed%3]
-	case slices.Contains(bases, p) && seed%32 == 13:
-		return p
-	}
-	return ""
-}
-
-func schedulesPlan(w *sim.World, policy sim.Policy, profile, base Profile) plan {
-	p := servicePlan(w, scheduling, policy, 3)
+func drawSchedules(w *sim.World, p *plan.Plan) {
 	p.Traffic, p.Think, p.Wait, p.Pause = 2*time.Hour, 40*time.Second, longPoll, time.Second
-	p.Consumers, p.Tracked = 0, trackedPlan{Entries: 64} // see startConsumers
+	p.Consumers, p.Tracked = 0, plan.Tracked{Entries: 64} // see startConsumers
 	p.Clients.Batch, p.Clients.Hold = 5, 0
-	spec := engine.TopicSpec{
-		Name: "often", Partitions: 1 + w.Choose(3), Visibility: 3 * time.Second, Tracked: true,
-		DeleteAcked: w.Chance(1, 3), DurableLeases: w.Chance(1, 4), Ordered: w.Chance(1, 4),
+	if p.Has(threeReplicas) { // the heartbeats of its groups make time expensive
+		p.Traffic = 15 * time.Minute
 	}
-	switch base {
-	case NodeProfile:
-		p.Machines = 1
-	case ReplicasProfile: // the heartbeats of its groups make time expensive
-		spec.Replicas, p.Traffic = metastore.ReplicationFactor, 15*time.Minute
-	}
-	if profile != SchedulesProfile {
+	if !p.Has(hoursOfSchedules) {
 		p.Traffic, p.Think = min(p.Traffic/10, 4*time.Minute), 10*time.Second
 	}
-	p.Topics = []engine.TopicSpec{spec, spec}
-	p.Topics[1].Name, p.Topics[1].Partitions = "nightly", 1
-	p.note(purges, w.Chance(1, 4))
-	p.note(growth, w.Chance(1, 4) && !spec.Ordered)
-	drawServiceFaults(w, &p, pick(w, 20*time.Second, 5*time.Minute, time.Hour))
+	p.Topics = []engine.TopicSpec{serviceTopic(p, "often", 1+w.Choose(3)), serviceTopic(p, "nightly", 1)}
+	drawServiceFaults(w, p, pick(w, 20*time.Second, 5*time.Minute, time.Hour))
 	p.Crashes = 2 + int(p.Traffic/(5*time.Minute))
 	p.Cluster.Outage = min(pick(w, 5*time.Second, 50*time.Second, 3*time.Minute), p.Traffic/5)
-	return p
 }
 
 // scheduledRun is the state of a run with schedules.

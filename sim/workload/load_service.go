@@ -4,45 +4,80 @@ import (
 	"slices"
 	"time"
 
+	"narad/engine"
+	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
-// This file has what the plans for durable leases, ordered topics, named messages, a steady load,
-// schedules and fanout-only parents share. Each treats a cluster, or a single node with a cluster
-// layer, as a black box.
+// This file has what the services share. A service is a workload that treats its nodes as black
+// boxes, and runs on one member, on a cluster with one copy, and on three copies.
 
-// service returns the one of those features that the plan has, or "".
-func (p *plan) service() feature {
-	for _, f := range []feature{durableLeases, ordering, namedActions, steadyLoad, scheduling, handingOn} {
-		if slices.Contains(p.Mix, string(f)) {
-			return f
-		}
-	}
-	return ""
+var services = []plan.Name{durableLeases, ordering, namedActions, steadyLoad, scheduling, handingOn}
+
+// The kinds of topic that only a black box can have.
+const (
+	durableTopics plan.Name = "durable leases"
+	orderedTopics plan.Name = "ordered topics"
+)
+
+func init() {
+	needsTracking := plan.Needing("only a tracked topic can be of this kind", tracking)
+	needsAnyKind := plan.Needing("the other workloads have topics of one kind",
+		durableLeases, ordering, namedActions, scheduling, handingOn)
+	features.Register(
+		plan.Feature{
+			Name: orderedTopics, Stage: plan.Topics, Share: 28, Needs: needs(needsTracking, needsAnyKind),
+			Conflicts: conflicts("its receipts are those of a standard queue", durableLeases),
+		},
+		plan.Feature{
+			Name: durableTopics, Stage: plan.Topics, Share: 33, Needs: needs(needsTracking, needsAnyKind),
+			Conflicts: conflicts("an ordered topic has them anyway", orderedTopics),
+		},
+	)
 }
 
-// servicePlan returns the base of such a plan, which has no topics and no faults yet.
-func servicePlan(w *sim.World, f feature, policy sim.Policy, machines int) plan {
-	return plan{
-		Mix: []string{string(f)}, Machines: machines, Policy: policy,
-		Traffic:  pick(w, 20*time.Second, 45*time.Second),
-		Interval: time.Second, Tick: 100 * time.Millisecond,
-		Segment:   pick[int64](w, 64<<20, 1<<12),
-		IdleAfter: pick(w, 0, 0, time.Second),
-		Producers: 1, Consumers: 2, Think: 3 * time.Second, Size: 1,
-		Wait: 2 * time.Second, Pause: 500 * time.Millisecond,
-		Clients: clientMix{
-			Hold: w.Choose(30), Late: w.Choose(5), Forget: w.Choose(8), Nack: 10, Extend: w.Choose(10),
-			Double: 3, Forge: 3, Cancel: w.Choose(10), Batch: 60, Retry: 25, OwnLease: 50,
+// service returns the feature of such a workload. Its adjust function starts from light traffic, and
+// draws the topics and the faults.
+func service(name plan.Name, share int, adjust func(*sim.World, *plan.Plan), brings ...plan.Name) plan.Feature {
+	return plan.Feature{
+		Name: name, Stage: plan.Workload, Share: share, Needs: needs(needsMember), Brings: brings,
+		Adjust: func(w *sim.World, p *plan.Plan) {
+			drawServiceClients(w, p)
+			adjust(w, p)
 		},
-		// With little memory, most of a ledger's entries are in run files on disk.
-		Tracked: trackedPlan{Entries: pick(w, 8, 8, 64), Horizon: 2 * time.Second},
 	}
+}
+
+func drawServiceClients(w *sim.World, p *plan.Plan) {
+	p.Traffic = pick(w, 20*time.Second, 45*time.Second)
+	p.Interval = pick(w, time.Second, time.Second, 300*time.Millisecond)
+	p.Segment, p.WALSegment = pick[int64](w, 64<<20, 1<<12), pick[int64](w, 64<<20, 1<<12)
+	p.Producers, p.Think, p.Size = 1, 3*time.Second, 1
+	p.Consumers, p.Wait, p.Pause = 2, 2*time.Second, 500*time.Millisecond
+	p.Clients = plan.ClientMix{
+		Hold: w.Choose(30), Late: w.Choose(5), Forget: w.Choose(8), Nack: 10, Extend: w.Choose(10),
+		Double: 3, Forge: 3, Cancel: w.Choose(10), Batch: 60, Retry: 25, OwnLease: 50,
+	}
+	// With little memory, most of a ledger's entries are in run files on disk.
+	p.Tracked = plan.Tracked{Entries: pick(w, 8, 8, 64), Horizon: 2 * time.Second}
+}
+
+// serviceTopic returns a topic of the kind that the plan's features describe.
+func serviceTopic(p *plan.Plan, name string, partitions int) engine.TopicSpec {
+	spec := engine.TopicSpec{
+		Name: name, Partitions: partitions, Visibility: 3 * time.Second,
+		Tracked: p.Has(tracking), Ordered: p.Has(orderedTopics), DurableLeases: p.Has(durableTopics),
+	}
+	if p.Has(threeReplicas) {
+		spec.Replicas = metastore.ReplicationFactor
+	}
+	return spec
 }
 
 // drawServiceFaults completes the plan of a service. Its wall clocks are off by up to skew.
-func drawServiceFaults(w *sim.World, p *plan, skew time.Duration) {
-	c := &clusterPlan{
+func drawServiceFaults(w *sim.World, p *plan.Plan, skew time.Duration) {
+	c := &plan.Cluster{
 		Net: healthyNet, Lag: 10 * time.Millisecond, Skew: skew, Roam: 100,
 		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second),
 	}
@@ -54,10 +89,8 @@ func drawServiceFaults(w *sim.World, p *plan, skew time.Duration) {
 		c.TailBytes, gap = pick(w, 8<<20, 1<<12), 15*time.Second
 	}
 	p.Crashes = max(1, int(p.Traffic/gap))
-	c.Strikes = drawStrikes(w, slices.DeleteFunc(FaultNames(), p.excludes))
-	if slices.Contains(c.Strikes, "full disk") {
-		c.Features = append(c.Features, spaceFloor)
-	}
+	c.Strikes = drawStrikes(w, slices.DeleteFunc(FaultNames(), func(name string) bool { return excludes(p, name) }))
+	provideSpaceFloor(p)
 	// Most of the code under test saves, recovers or hands over state, so every run gets the faults
 	// that exercise it.
 	c.Strikes = append(c.Strikes, "restart", "crash", pick(w, "disk", "disk", "torn write", "clock"))

@@ -13,20 +13,37 @@ import (
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
+	"narad/sim/plan"
 )
 
 // Most runs have faults and random delays that could excuse any lateness. This file adds a light,
 // steady load without either. The history then holds every delivery to its deadline, and the space
 // of acked messages must be freed while the load goes on.
 
-func init() { registerInCluster(using(steadyLoad), withSteadyLoad) }
+func init() {
+	load := service(steadyLoad, 3, drawSteady)
+	load.ShareWith = append(when(deletingAcked, 10), when(threeReplicas, 5)...)
+	load.Conflicts = conflicts("its deadlines do not allow for opening a partition", idleEviction)
+	needsLoad := plan.Needing("it is a step of that workload", steadyLoad)
+	features.Register(load,
+		plan.Feature{Name: slowestClock, Stage: plan.Surroundings, Share: 50, Needs: needs(needsLoad, needsPeers)},
+		plan.Feature{
+			Name: steadyRetention, Stage: plan.Surroundings, Share: 25,
+			Needs:     needs(needsLoad, plan.Needing("heartbeats would make an hour too expensive", oneMember)),
+			Conflicts: conflicts("nothing would be left for the retention", deletingAcked, likeChild),
+		},
+	)
+	registerInCluster(using(steadyLoad), withSteadyLoad)
+}
 
-// SteadyProfile puts that load on one node, or on a cluster with one copy or three, after a short
-// traffic with faults.
-const SteadyProfile Profile = "steady"
-
-// steadyLoad is the feature of such a run.
-const steadyLoad = feature(SteadyProfile)
+const (
+	// steadyLoad is the workload that runs that load after a short traffic with faults.
+	steadyLoad plan.Name = "steady load"
+	// slowestClock has the node whose clock is furthest behind take the partitions over.
+	slowestClock plan.Name = "a slow clock takes over"
+	// steadyRetention has the retention free the space. Without it, the topics delete acked messages.
+	steadyRetention plan.Name = "a steady load for a retention"
+)
 
 const (
 	steadyChild = "kid"
@@ -35,48 +52,21 @@ const (
 	steadyDelay = 4 * time.Second
 )
 
-// isSteady reports whether a seed has a steady load. Besides SteadyProfile, each profile whose
-// features have deadlines gives it a share of its seeds.
-func (p Profile) isSteady(seed uint64) bool {
-	switch {
-	case p == RetentionProfile || p.reclaims():
-		return seed%8 == 5
-	case p == ReplicasProfile || p.tracks():
-		return seed%16 == 5
-	case p.Base() == NodeProfile || p.Base() == ClusterProfile:
-		return seed%32 == 21
-	}
-	return p == SteadyProfile
-}
-
-func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
-	if profile == SteadyProfile {
-		profile = [...]Profile{NodeProfile, ClusterProfile, ReplicasProfile}[seed%3]
-	}
-	p := servicePlan(w, steadyLoad, policy, 1)
+func drawSteady(w *sim.World, p *plan.Plan) {
 	p.Traffic, p.Think, p.Wait, p.Pause = 8*time.Second, 200*time.Millisecond, longPoll, time.Millisecond
-	p.Segment, p.WALSegment, p.Size, p.IdleAfter = 1<<12, 1<<13, steadySize, 0
+	p.Segment, p.WALSegment, p.Size = 1<<12, 1<<13, steadySize
 	p.Consumers = 0 // see startConsumers
-	p.Clients, p.Tracked = clientMix{Nack: 4, Forget: 2, Forge: 5, Batch: 2, Once: true}, trackedPlan{}
-	spec := engine.TopicSpec{
-		Name: "queue", Partitions: 1 + w.Choose(3), Visibility: 2 * time.Second,
-		MaxInFlight: pick(w, 0, 16),
+	p.Clients, p.Tracked = plan.ClientMix{Nack: 4, Forget: 2, Forge: 5, Batch: 2, Once: true}, plan.Tracked{}
+	spec := serviceTopic(p, "queue", 1+w.Choose(3))
+	spec.Visibility, spec.MaxInFlight = 2*time.Second, pick(w, 0, 16)
+	if spec.Tracked {
+		spec.DedupWindow = 2 * time.Second
+		p.Tracked = plan.Tracked{Entries: pick(w, 64, 8), Delayed: 30, Horizon: steadyDelay}
 	}
-	if profile.Base() == ClusterProfile || profile == ReplicasProfile {
-		p.Machines = 3
-		p.note(clockSkew, w.Chance(1, 2))
-	}
-	if profile == ReplicasProfile {
-		spec.Replicas = metastore.ReplicationFactor
-	}
-	if p.note(tracking, w.Chance(2, 3) || profile.tracks()) {
-		spec.Tracked, spec.DedupWindow = true, 2*time.Second
-		p.Tracked = trackedPlan{Entries: pick(w, 64, 8), Delayed: 30, Horizon: steadyDelay}
-	}
-	if p.note(retention, profile == RetentionProfile || profile == NodeProfile && w.Chance(1, 5)) {
+	if p.Has(steadyRetention) {
 		p.Retention, spec.Retention, p.IdleAfter = time.Hour, time.Hour, 2*time.Hour
 	} else {
-		spec.DeleteAcked = p.note(deletingAcked, true)
+		spec.DeleteAcked = true
 		switch w.Choose(5) {
 		case 1:
 			// A trickle never fills its segment, and is too small to be compacted in time. Its
@@ -85,27 +75,24 @@ func steadyPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) p
 			p.Size = steadySize / 10
 			p.WALSegment /= 2 // the WAL must fill in time even if new nodes share the load
 		case 2:
-			if p.note(idempotence, spec.Tracked) {
+			if spec.Tracked {
 				p.Think, p.Tracked.Named = 2*p.Think, 30
 			}
 		}
 	}
 	p.Topics = []engine.TopicSpec{spec}
-	if p.note(children, p.isSkewed() || spec.DeleteAcked && w.Chance(2, 3)) {
+	if p.Has(likeChild) {
 		spec.Name = steadyChild
 		p.Topics = append(p.Topics, spec)
 	}
-	drawServiceFaults(w, &p, time.Hour)
+	drawServiceFaults(w, p, time.Hour)
 	// If clocks differ or are set back, a message that the ledger has not examined yet may have its
 	// delay start again. A large ledger examines every message at once.
-	if spec.Tracked && (p.isSkewed() || slices.Contains(p.Cluster.Strikes, "clock")) {
+	if spec.Tracked && (p.Has(slowestClock) || slices.Contains(p.Cluster.Strikes, "clock")) {
 		p.Tracked.Entries = 1024
 	}
 	p.Cluster.AckWindow = pick(w, 1, 1, 2)
-	return p
 }
-
-func (p *plan) isSkewed() bool { return slices.Contains(p.Mix, string(clockSkew)) }
 
 // steadyRun is the state of a run with a steady load.
 type steadyRun struct {
@@ -119,7 +106,7 @@ type steadyRun struct {
 func withSteadyLoad(f *clusterRun) part {
 	s := &steadyRun{clusterRun: f, space: &check.Space{Now: f.w.Now}}
 	f.counted = append(f.counted, s.space.Checks)
-	if f.plan.isSkewed() {
+	if f.uses(slowestClock) {
 		for i, n := range f.nodes {
 			n.stepClock(time.Duration(i-1) * f.plan.Cluster.Skew)
 		}
@@ -172,8 +159,8 @@ func (s *steadyRun) startConsumers() {
 func (s *steadyRun) handOverToSlowestClock() {
 	spec := s.plan.Topics[0]
 	switch s.during(2 * time.Second); {
-	case !s.plan.isSkewed() || !s.mayStrike():
-	case s.plan.hasReplicas():
+	case !s.uses(slowestClock) || !s.mayStrike():
+	case s.plan.HasReplicas():
 		s.inflict(pick(s.w, "crash", "restart"), s.nodes[0], 0)
 	default:
 		for partition := range int32(spec.Partitions) {
@@ -197,7 +184,7 @@ func (s *steadyRun) keepUp() {
 	}
 	// A child's delay starts again if the parent's commit times come from a clock that was ahead,
 	// so a link is paused only if the clocks agree.
-	if len(s.plan.Topics) > 1 && !s.plan.isSkewed() {
+	if len(s.plan.Topics) > 1 && !s.uses(slowestClock) {
 		s.holdBack(s.pauseLink)
 	}
 	s.holdBack(s.pauseTopic) // second, since a child has no deadline soon after an edit of its parent
@@ -264,7 +251,7 @@ func (s *steadyRun) checkSpace() {
 		keep := s.plan.Retention + min(s.nodes[0].setBack, s.plan.Retention)
 		s.e.Sleep(s.began.Add(keep - 5*time.Second).Sub(s.e.Now()))
 		rule, within = "INV-29", within+keep+time.Minute
-	case s.plan.Segment > 1<<20 && s.plan.hasReplicas():
+	case s.plan.Segment > 1<<20 && s.plan.HasReplicas():
 		// A follower's segment ends a little after its leader's, and so is removed only together
 		// with the next one.
 		within += 2 * time.Minute
@@ -296,7 +283,7 @@ func (s *steadyRun) checkSpace() {
 // else "". That file may keep acked messages: a log's last file is removed only once it is full,
 // and the load no longer reaches this one.
 func (s *steadyRun) idleRaftFile(n *node, d *disk.Disk) (last string) {
-	if !s.plan.hasReplicas() {
+	if !s.plan.HasReplicas() {
 		return ""
 	}
 	state := s.quorum.State()

@@ -15,60 +15,36 @@ import (
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // This file adds tracked topics, whose messages have IDs, headers, delays and delivery counts. A
-// third of the seeds of the node and cluster profiles have them, on top of their usual plan,
-// clients and faults.
+// run has them on top of its usual clients and faults.
 //
 // Producers then delay and repeat messages, consumers fail them until they become dead letters, and
 // operators change the retry settings and redrive. A topic may send its dead letters to any later
 // topic of the plan, so dead-letter topics see the same traffic and changes as any other. The
 // nodes' checkers judge delays, delivery counts, deduplication and dead letters.
 
+const tracking plan.Name = "tracked topics"
+
 func init() {
+	features.Register(plan.Feature{
+		Name: tracking, Stage: plan.Kind, Share: 70,
+		ShareWith: append(when(mixedLoad, 33), when(restoring, 33)...),
+		Conflicts: conflicts("a tracked topic keeps its acks in its ledger, and not in a slot", wideLoad),
+		Adjust: func(w *sim.World, p *plan.Plan) {
+			if p.Has(mixedLoad) {
+				track(w, p)
+			} else if !p.Has(services...) { // which draw their own topics
+				trackBlackBox(w, p)
+			}
+		},
+	})
 	isTracking := func(r *run) bool { return r.plan.Tracked.Changes > 0 }
 	registerLoop("retry operator", isTracking, (*node).retuneLoop)
 	registerLoop("delayer", isTracking, (*node).delayLoop)
 	registerLoop("redriver", func(r *run) bool { return r.plan.Tracked.Redrive > 0 }, (*node).redriveLoop)
-}
-
-// These profiles are NodeProfile and ClusterProfile with tracked topics in every seed.
-const (
-	TrackedProfile        Profile = "tracked"
-	TrackedClusterProfile Profile = "tracked-cluster"
-)
-
-// Base returns the profile that p adds tracked or delete-acked topics to, or else p.
-func (p Profile) Base() Profile {
-	switch p {
-	case TrackedProfile, ReclaimProfile, "":
-		return NodeProfile
-	case TrackedClusterProfile, ReclaimClusterProfile:
-		return ClusterProfile
-	}
-	return p
-}
-
-func (p Profile) tracks() bool { return p == TrackedProfile || p == TrackedClusterProfile }
-
-// trackedPlan holds the parts of a plan that only tracked topics need.
-type trackedPlan struct {
-	Entries int           // Options.LedgerEntries; 0 in a run without tracked topics
-	Switch  time.Duration // when the first topic becomes tracked; 0: from the start
-	Horizon time.Duration // maximum delay or backoff
-	Changes time.Duration // maximum time between changes of the retry settings; 0 makes none
-	Redrive time.Duration // maximum time between redrives; 0 disables them
-	// These are the percentages of the messages that have a delay, that have an ID, and that
-	// consumers fail on every delivery.
-	Delayed, Named, Poison int
-}
-
-func (t trackedPlan) describe() string {
-	if t.Entries == 0 {
-		return ""
-	}
-	return fmt.Sprintf(" tracked=%+v", t)
 }
 
 // trackedPoints are only reached by runs with tracked topics.
@@ -81,9 +57,9 @@ var trackedPoints = []string{
 }
 
 // track adds tracked topics to a plan.
-func track(w *sim.World, p *plan) {
+func track(w *sim.World, p *plan.Plan) {
 	t := &p.Tracked
-	*t = trackedPlan{
+	*t = plan.Tracked{
 		Entries: pick(w, 8, 8, 16, 64),
 		Switch:  pick(w, 0, 0, 1+w.Duration(0, p.Traffic/2)),
 		Horizon: min(p.Traffic/pick[time.Duration](w, 20, 4, 2), 25*time.Minute),
@@ -112,11 +88,19 @@ func track(w *sim.World, p *plan) {
 	}
 	// A topic can name its dead-letter topic at creation only if that topic is sure to exist, so
 	// only if no operator deletes topics.
-	if first := &p.Topics[0]; first.Tracked && !p.changes() && w.Chance(1, 2) {
+	if first := &p.Topics[0]; first.Tracked && !p.MayDeleteTopics() && w.Chance(1, 2) {
 		first.MaxDeliveries, first.DeadLetterTopic = pick(w, 1, 3, 5), p.Topics[1].Name
 	}
 	if p.Policy.Linger != "" && w.Chance(1, 2) && p.Policy.Linger != idlePoint {
 		p.Policy.Linger = pick(w, trackedPoints...)
+	}
+	// At these points a dead letter or a redriven message is between two topics, either of which
+	// may be deleted meanwhile.
+	if p.Churn > 0 && p.Cluster == nil {
+		p.Holds, p.HoldFor = slices.Clone(trackedPoints), 400*time.Millisecond
+	}
+	if p.Stuck > 0 {
+		holdAroundOutages(p)
 	}
 }
 
@@ -265,7 +249,7 @@ func (c *consumer) drawVisibility() time.Duration {
 func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	n, r := q.node, q.node.run
 	nothing := func(*engine.Internals) {}
-	if r.plan.Tracked.Entries == 0 && !r.plan.hasReplicas() && !r.playsBlackBoxes() {
+	if r.plan.Tracked.Entries == 0 && !r.plan.HasReplicas() && !r.playsBlackBoxes() {
 		return nothing
 	}
 	mayBeEmbedded := r.plan.Machines == 1 && !q.internal && !q.abandoned && !r.plan.FromFile

@@ -6,6 +6,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 // This file acks thousands of messages ahead of one that is never acked. The committer saves those
@@ -13,13 +14,15 @@ import (
 // power loss can tear it, and with enough acks it overflows. The checkers verify which acks survive
 // either case.
 
-func init() {
-	registerLocalLoop("wide", func(p *plan) bool { return p.Wide > 0 }, (*node).wideLoop)
-	registerLocalLoop("tears", func(p *plan) bool { return p.Wide > 0 }, (*node).tearLoop)
-}
+const wideLoad plan.Name = "wide"
 
-// wide makes a plan ack enough messages ahead to tear a slot, or to overflow it.
-func wide(w *sim.World, p *plan) { widen(w, p, pick(w, wideTorn, wideTorn, wideFull)) }
+func init() {
+	features.Register(plan.Feature{
+		Name: wideLoad, Stage: plan.Workload, Share: 4, Needs: needs(needsEngineAlone), Adjust: widen,
+	})
+	registerLocalLoop("wide", func(p *plan.Plan) bool { return p.Wide > 0 }, (*node).wideLoop)
+	registerLocalLoop("tears", func(p *plan.Plan) bool { return p.Wide > 0 }, (*node).tearLoop)
+}
 
 // wideTorn acks fill several sectors of a slot. wideFull acks overflow a slot, which covers 32,416
 // offsets past the frontier.
@@ -28,10 +31,12 @@ const (
 	wideFull = 34_000
 )
 
-func widen(w *sim.World, p *plan, messages int) {
-	p.Wide = messages
+// widen makes a plan ack enough messages ahead to tear a slot, or to overflow it.
+func widen(w *sim.World, p *plan.Plan) {
+	drawClients(w, p)
+	p.Wide = pick(w, wideTorn, wideTorn, wideFull)
 	p.Producers, p.Consumers = 0, 0
-	p.Clients = clientMix{}
+	p.Clients = plan.ClientMix{}
 	p.Traffic = 25 * time.Second
 	p.Interval = 3 * time.Second
 	p.Crashes = 1

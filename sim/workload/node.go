@@ -13,6 +13,7 @@ import (
 	"narad/sim/check"
 	"narad/sim/disk"
 	"narad/sim/model"
+	"narad/sim/plan"
 	"narad/sim/quorum"
 )
 
@@ -94,17 +95,17 @@ func (r *run) addNode(name string) {
 		Platform:     r.plan.Platform,
 		RatePPM:      rate,
 		WallOffset:   offset,
-		WallShift:    r.plan.wallShift(),
+		WallShift:    r.wallShift(),
 		Latency:      r.plan.Latency,
 		Writeback:    r.plan.Writeback,
 		Evict:        r.plan.Evict,
-		Faults:       r.plan.machineFaults(),
-		Loss:         r.plan.loss(),
-		MountPoint:   r.plan.mountPoint(),
+		Faults:       r.machineFaults(),
+		Loss:         r.loss(),
+		MountPoint:   r.mountPoint(),
 		VariedErrors: true,
 	})
 	n := &node{run: r, name: name, m: m}
-	n.blackBox = r.plan.hasReplicas() || r.plan.hasRestores() || r.plan.service() != "" ||
+	n.blackBox = r.plan.HasReplicas() || r.uses(restoring) || r.uses(services...) ||
 		r.playsBlackBoxes()
 	n.history = r.recorderOf(n, offset)
 	n.newChecker()
@@ -136,10 +137,10 @@ func (n *node) newChecker() {
 		LookupErrors: r.plan.LookupErrors,
 		ReadErrors:   r.plan.ReadErrors > 0,
 		MayDiffer:    len(r.allow) > 0,
-		MountPoint:   r.plan.mountPoint(),
+		MountPoint:   r.mountPoint(),
 		LimitDivisor: r.plan.LimitDivisor,
 
-		LacksIDMemory: r.plan.lacksIDMemory(),
+		LacksIDMemory: r.lacksIDMemory(),
 	})
 	n.m.OnRemove = n.removed
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
@@ -152,7 +153,7 @@ func (n *node) newChecker() {
 // lacksIDMemory reports whether the engine gets almost no memory for deduplicating message IDs.
 // Single nodes with scaled-down size limits do. Clusters never do, because their checkers do not
 // allow for it.
-func (p *plan) lacksIDMemory() bool { return p.LimitDivisor > 0 && p.Cluster == nil }
+func (r *run) lacksIDMemory() bool { return r.plan.LimitDivisor > 0 && r.plan.Cluster == nil }
 
 // unsynced is the machine's OnUnsynced, and reports a change that a node has left unsynced to the
 // checker. It leaves out removals during a graceful stop, because a stop may interrupt the removal
@@ -167,22 +168,22 @@ func (n *node) unsynced(u sim.Unsynced) {
 // of message delays tolerate only so much. A run with restores has too many power losses to stay
 // within that tolerance, and a service has almost none to spare. Those runs and scenario files
 // get no shift.
-func (p *plan) wallShift() time.Duration {
-	if p.hasRestores() || p.FromFile || p.service() != "" {
+func (r *run) wallShift() time.Duration {
+	if r.uses(restoring) || r.plan.FromFile || r.uses(services...) {
 		return 0
 	}
 	return time.Second
 }
 
 // files returns the engine's limit on open consumer.ahead descriptors.
-func files(p plan) int { return cmp.Or(p.Files, 64) }
+func files(p plan.Plan) int { return cmp.Or(p.Files, 64) }
 
 // mountPoint returns the path of the directory that is a mount point, or "".
-func (p *plan) mountPoint() string {
-	if !p.Mounted {
+func (r *run) mountPoint() string {
+	if !r.uses(mounting) {
 		return ""
 	}
-	return "data/topics/" + p.Topics[0].Name
+	return "data/topics/" + r.plan.Topics[0].Name
 }
 
 // rate picks a machine's clock drift, in parts per million. Clocks on a grid do not drift, or their
@@ -260,10 +261,10 @@ func (n *node) boot() {
 		n.m.ArmCrashAt(sim.PowerFailure, arm, 1)
 	}
 
-	if n.run.plan.Wears && !n.run.draining {
+	if n.run.uses(wearing) && !n.run.draining {
 		n.wear()
 	}
-	if n.run.plan.SpoilsIndex && !n.run.draining {
+	if n.run.uses(spoiledIndex) && !n.run.draining {
 		n.spoilIndexes()
 	}
 
@@ -302,7 +303,8 @@ func (n *node) boot() {
 }
 
 // engineOptions returns the settings of every node's engine.
-func (p *plan) engineOptions(e *env.Env) engine.Options {
+func (r *run) engineOptions(e *env.Env) engine.Options {
+	p := &r.plan
 	o := engine.Options{
 		Env:                   e.WithLimitDivisor(p.LimitDivisor),
 		CommitInterval:        p.Interval,
@@ -325,21 +327,20 @@ func (p *plan) engineOptions(e *env.Env) engine.Options {
 		LedgerEntries:         p.Tracked.Entries,
 		FrameBytes:            p.Frame,
 	}
-	if p.lacksIDMemory() {
+	if r.lacksIDMemory() {
 		o.DedupEntries = 1
 	}
 	return o
 }
 
 func (n *node) options(e *env.Env) engine.Options {
-	p := &n.run.plan
-	o := p.engineOptions(e)
+	o := n.run.engineOptions(e)
 	if n.store != nil {
 		o.Metastore = n.store
 	}
 	if n.blackBox {
-		o.Listener = n.listen(n.check.ListenCoarse(p.Detailed))
-		if !p.Detailed {
+		o.Listener = n.listen(n.check.ListenCoarse(n.run.uses(detailedEvents)))
+		if !n.run.uses(detailedEvents) {
 			o.Coarse, o.Counters = true, &tally{}
 		}
 	} else {

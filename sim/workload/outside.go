@@ -84,7 +84,7 @@ func (r *run) producing(batch []engine.Message, replicated bool) (accepted, end 
 	var ids []int
 	for _, m := range batch {
 		// A restore may replace any log with an older one, so those runs are not checked.
-		if replicated && !r.plan.hasRestores() {
+		if replicated && !r.uses(restoring) {
 			id, err := check.MessageID(m.Payload)
 			r.verify(err)
 			ids = append(ids, id)

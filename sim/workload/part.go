@@ -4,6 +4,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // This file is how a feature joins the runs. Its file registers a function that builds its part,
@@ -90,7 +91,7 @@ func registerLoop(name string, when func(*run) bool, loop func(*node)) {
 }
 
 // registerLocalLoop is like registerLoop, for a task that only single nodes have.
-func registerLocalLoop(name string, when func(*plan) bool, loop func(*node)) {
+func registerLocalLoop(name string, when func(*plan.Plan) bool, loop func(*node)) {
 	registerLoop(name, func(r *run) bool { return isSingle(r) && when(&r.plan) }, loop)
 }
 
@@ -102,11 +103,11 @@ func (r *run) startLoop(name string, loop func(*node)) {
 
 // These are conditions for register.
 
-func always(*run) bool     { return true }
-func everyPlan(*plan) bool { return true }
-func isSingle(r *run) bool { return r.cluster == nil }
+func always(*run) bool          { return true }
+func everyPlan(*plan.Plan) bool { return true }
+func isSingle(r *run) bool      { return r.cluster == nil }
 
-func using(f feature) func(*run) bool { return func(r *run) bool { return r.uses(f) } }
+func using(f plan.Name) func(*run) bool { return func(r *run) bool { return r.uses(f) } }
 
 func (r *run) addPart(p part) {
 	r.parts = append(r.parts, &p)

@@ -1,38 +1,15 @@
 package workload
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
-	"narad/internal/record"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 // This file draws the part of a plan that turns it into a cluster run: the number of nodes, the
 // network, the strikes and how long they last.
-
-// clusterPlan holds the parts of a plan that only a cluster needs.
-type clusterPlan struct {
-	Prompt    bool // disks, links and tasks are slow only during a strike
-	Net       sim.NetConfig
-	Lag       time.Duration // how late a node may apply a metastore change
-	Outage    time.Duration // maximum strike duration
-	Strikes   []string      // the faults that the nemesis picks from
-	Skew      time.Duration // the size of a clock step, and the largest clock error
-	Roam      int           // percentage of calls before which a client picks another node
-	Features  []feature
-	AckWindow int
-	MoveRate  int64 // bytes per second
-	TailBytes int   // in-memory size of each group's Raft log; 0 without groups
-}
-
-func (c *clusterPlan) describe() string {
-	if c == nil {
-		return ""
-	}
-	return fmt.Sprintf(" cluster=%+v", *c)
-}
 
 var healthyNet = sim.NetConfig{Delay: sim.Range{Min: 50 * time.Microsecond, Max: 2 * time.Millisecond}}
 
@@ -44,19 +21,18 @@ func promptDisk() sim.Latency {
 
 // clustered turns a plan into a cluster plan. Cluster runs are small, because overlapping faults
 // find more bugs than high message volume does.
-func clustered(w *sim.World, p *plan) {
+func clustered(w *sim.World, p *plan.Plan) {
 	p.Machines = pick(w, 3, 3, 3, 3, 4, 5)
 	p.Traffic = w.Duration(5*time.Second, 20*time.Second)
 	p.Tick = 100 * time.Millisecond
 	p.Interval = pick(w, time.Second, 300*time.Millisecond)
 	p.WALSegment = pick[int64](w, 1<<14, 1<<12)
 	p.Size = pick(w, 50, 50, 600)
-	p.Codec = record.CodecNone
 	p.Segment = pick[int64](w, 64<<20, 1<<12)
 	p.Producers = 1 + w.Choose(3)
 	p.Consumers = 1 + w.Choose(5)
 	p.Crashes = w.Choose(11)
-	p.Cluster = &clusterPlan{
+	p.Cluster = &plan.Cluster{
 		Net: healthyNet, Lag: pick(w, 10*time.Millisecond, 10*time.Millisecond, 300*time.Millisecond),
 		Outage: pick(w, time.Second, 5*time.Second, 8*time.Second), Skew: time.Hour,
 		Strikes: append(drawStrikes(w, FaultNames()), pick(w, "local", "local", "move")),
@@ -80,13 +56,20 @@ func clustered(w *sim.World, p *plan) {
 	for i := range p.Topics {
 		p.Topics[i].Partitions = pick(w, 3, 3, 1, 1, 2, 4, 6)
 	}
-	drawFeatures(w, p)
+	provideSpaceFloor(p)
 	drawDelays(w, p)
+}
+
+// provideSpaceFloor adds that feature to a plan whose strikes need it.
+func provideSpaceFloor(p *plan.Plan) {
+	if slices.Contains(p.Cluster.Strikes, "full disk") && !p.Has(spaceFloor) {
+		p.Features = append(p.Features, spaceFloor)
+	}
 }
 
 // drawDelays decides whether disks and links are occasionally slow. They are if the scheduling
 // policy delays tasks anyway. Otherwise the cluster is prompt, so that time bounds can be checked.
-func drawDelays(w *sim.World, p *plan) {
+func drawDelays(w *sim.World, p *plan.Plan) {
 	c := p.Cluster
 	c.Prompt = starve(p.Policy) == 0
 	if c.Prompt {

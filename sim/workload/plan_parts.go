@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"narad/sim"
+	"narad/sim/plan"
 	"narad/sim/shrink"
 )
 
@@ -18,6 +19,7 @@ const (
 	faultPart
 	clientPart
 	topicPart
+	featurePart
 )
 
 // tryEnterPart records that the run enters a part. It returns false if the part has been dropped.
@@ -42,30 +44,50 @@ func (r *run) tryBeginScript(name string) bool {
 	return true
 }
 
-// dropTopics removes from the plan the dropped topics, and the dropped features that add topics.
-func (r *run) dropTopics() {
-	p := &r.plan
-	// A redrive needs its dead-letter topic.
-	hasSpareTopics := len(p.Topics) > 1 && !r.uses(redrives)
-	if hasSpareTopics && !r.tryEnterPart(topicPart, "all topics but the first") {
-		p.Topics = p.Topics[:1]
-		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 0, ""
+// featuresOf selects the features of a run, and leaves out those that have been dropped.
+func (o Options) featuresOf() plan.Set {
+	row := o.Profile.row()
+	if o.largest != "" {
+		row.With = append(slices.Clip(row.With), o.largest)
 	}
+	selected := features.Select(o.Seed, row)
+	if o.Limits == nil {
+		return selected
+	}
+	dropped := slices.DeleteFunc(slices.Clone(selected), func(name plan.Name) bool {
+		return !slices.Contains(o.Limits.Dropped, featurePartName(name))
+	})
+	if o.Limits.Policy <= 0 {
+		dropped = append(append(dropped, priorities), delayingTasks...)
+	}
+	return features.Without(selected, dropped...)
+}
 
-	for _, f := range []feature{mixedTopics, children, remoteChild} {
-		inCluster := p.Cluster != nil && slices.Contains(p.Cluster.Features, f)
-		if !r.uses(f) && !inCluster {
-			continue
-		}
-		if !r.tryEnterPart(topicPart, string(f)) {
-			p.removeFeature(f)
+func featurePartName(name plan.Name) string { return FeatureGoal + string(name) }
+
+// enterFeatures records the features that the run could do without.
+func (r *run) enterFeatures(selected plan.Set) {
+	for _, name := range selected {
+		if r.record && features.IsOptional(selected, name) {
+			r.tryEnterPart(featurePart, featurePartName(name))
 		}
 	}
 }
 
-func (p *plan) removeFeature(f feature) {
-	p.Mix = slices.DeleteFunc(p.Mix, func(name string) bool { return name == string(f) })
-	if c := p.Cluster; c != nil {
-		c.Features = slices.DeleteFunc(c.Features, func(other feature) bool { return other == f })
+// neededTopics returns how many of a plan's first topics its features cannot do without.
+func neededTopics(p *plan.Plan) int {
+	if p.Has(redrives, scheduling) {
+		return len(p.Topics)
+	}
+	return 1
+}
+
+// dropTopics removes the dropped topics from the plan.
+func (r *run) dropTopics() {
+	p := &r.plan
+	hasSpareTopics := len(p.Topics) > neededTopics(p)
+	if hasSpareTopics && !r.tryEnterPart(topicPart, "all topics but the first") {
+		p.Topics = p.Topics[:1]
+		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 0, ""
 	}
 }

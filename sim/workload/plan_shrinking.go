@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 // This file lets the shrinker scale a failing run down. Before each call, fault or script, the
@@ -41,7 +42,7 @@ type Limits struct {
 }
 
 // cut applies the limits to a plan.
-func (l *Limits) cut(p plan) plan {
+func (l *Limits) cut(p plan.Plan) plan.Plan {
 	if l == nil {
 		return p
 	}
@@ -52,7 +53,7 @@ func (l *Limits) cut(p plan) plan {
 	p.Producers = min(p.Producers, l.Producers)
 	p.Consumers = min(p.Consumers, l.Consumers)
 	p.Size = min(p.Size, max(l.Size, 1))
-	p.Topics = p.Topics[:min(len(p.Topics), max(l.Topics, 1))]
+	p.Topics = p.Topics[:min(len(p.Topics), max(l.Topics, neededTopics(&p)))]
 	if len(p.Topics) == 1 {
 		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 0, ""
 	}
@@ -62,18 +63,8 @@ func (l *Limits) cut(p plan) plan {
 	return p
 }
 
-func (l *Limits) policy(p sim.Policy) sim.Policy {
-	if l != nil && l.Policy <= 0 {
-		p.Kind = sim.Uniform
-		p.Starve = false
-		p.Linger = ""
-	}
-	return p
-}
-
-// used returns the tightest limits that would not have changed the run. policy is the one that the
-// World was created with: plan generation depends on it, and the plan may since have changed it.
-func (r *run) used(policy sim.Policy) Limits {
+// used returns the tightest limits that would not have changed the run.
+func (r *run) used() Limits {
 	l := Limits{
 		Operations:   r.operations,
 		Strikes:      r.strikes,
@@ -97,7 +88,7 @@ func (r *run) used(policy sim.Policy) Limits {
 	for _, t := range r.plan.Topics {
 		l.Partitions = max(l.Partitions, t.Partitions)
 	}
-	if r.lingered || !isPlain(policy) || !isPlain(r.plan.Policy) {
+	if r.lingered || r.hasPolicy || !isPlain(r.plan.Policy) {
 		l.Policy = 1
 	}
 	return l

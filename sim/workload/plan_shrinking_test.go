@@ -8,6 +8,7 @@ import (
 
 	"narad/internal/testutil/testsize"
 	"narad/sim"
+	"narad/sim/plan"
 )
 
 func TestLimitsCut(t *testing.T) {
@@ -61,7 +62,7 @@ func TestLimitsSpareFileCalls(t *testing.T) {
 // A shrunk plan may ask for pauses below its grid.
 func TestRestTakesTime(t *testing.T) {
 	w := sim.New(sim.Options{Choices: []uint32{}})
-	r := &run{w: w, e: w.Env(), plan: plan{Grid: time.Millisecond}}
+	r := &run{w: w, e: w.Env(), plan: plan.Plan{Load: plan.Load{Grid: time.Millisecond}}}
 	w.Go("client", func() { r.rest(time.Millisecond / 2) })
 	require.NoError(t, w.Run(0))
 	require.Positive(t, w.Now())

@@ -3,7 +3,6 @@ package workload
 import (
 	"fmt"
 	"math/bits"
-	"slices"
 	"strings"
 	"time"
 
@@ -11,41 +10,92 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/sim"
+	"narad/sim/plan"
 )
 
 // Small sizes make runs cheap, so that they can have many faults. But the product takes different
 // paths above thresholds that the workloads do not know, for example when a batch no longer fits in
-// one frame. A quarter of the seeds therefore stretch one or two kinds of size as far as the
-// product allows, and have less traffic to make up for the cost. Workloads pass their usual sizes
+// one frame. Some seeds therefore stretch one or two kinds of size as far as the product
+// allows, and have less traffic to make up for the cost. Workloads pass their usual sizes
 // through [run.size], which stretches them in those seeds.
 
 // The features that stretch sizes.
 const (
-	fullBatches  feature = "full batches"
-	wideTopics   feature = "many partitions"
-	manyChildren feature = "many children"
-	longDelays   feature = "long delays"
-	longFields   feature = "long keys, IDs and headers"
+	fullBatches  plan.Name = "full batches"
+	wideTopics   plan.Name = "many partitions"
+	manyChildren plan.Name = "many children"
+	longDelays   plan.Name = "long delays"
+	longFields   plan.Name = "long keys, IDs and headers"
 )
 
-// stretches lists the features that a seed may get. Each seed picks one entry, and the 24 entries
-// that are left out are empty. Other combinations are missing because their costs would multiply.
-var stretches = [32][]feature{
-	{fullBatches},
-	{fullBatches},
-	{fullBatches, longFields},
-	{fullBatches, wideTopics},
-	{wideTopics},
-	{manyChildren},
-	{manyChildren, longDelays},
-	{longDelays, longFields},
+var stretches = []plan.Name{fullBatches, wideTopics, manyChildren, longDelays, longFields}
+
+// tightLimits scales the engine's size limits down instead.
+const tightLimits plan.Name = "small limits"
+
+func init() {
+	features.Register(plan.Feature{
+		Name: tightLimits, Stage: plan.Limits, Share: 33, Adjust: tightenLimits,
+		Conflicts: []plan.Conflict{
+			plan.Excluding("its slot must have the real size", wideLoad),
+			{With: []plan.Name{handingOn}, If: orderedTopics, Reason: "a few stranded messages would fill its lookahead"},
+		},
+	})
+
+	const costsMultiply = "their costs would multiply"
+	stretch := func(name plan.Name, share int, adjust func(*plan.Plan), excluded ...plan.Name) plan.Feature {
+		return plan.Feature{
+			Name: name, Stage: plan.Sizes, Share: share,
+			Needs: needs(plan.Needing("the other workloads create their situations through particular sizes",
+				mixedLoad, replicatedLoad, durableLeases, ordering)),
+			Conflicts: []plan.Conflict{
+				plan.Excluding(costsMultiply, excluded...),
+				plan.Excluding("they create their situations through particular sizes",
+					hoursOfRetention, retentionGaps, bigPayloads, batching, swarming, large),
+			},
+			Adjust: func(_ *sim.World, p *plan.Plan) { adjust(p) },
+		}
+	}
+	family := stretch(manyChildren, 12, func(p *plan.Plan) {
+		p.Topics[0].Partitions = min(p.Topics[0].Partitions, 2) // each has a worker for each child
+	}, fullBatches, wideTopics, longFields)
+	family.Needs = append(family.Needs, plan.Needing("it multiplies them", children))
+	features.Register(
+		stretch(fullBatches, 11, func(p *plan.Plan) { p.Size = min(p.Size, 600) }),
+		stretch(wideTopics, 5, func(p *plan.Plan) { // one call may linger in every partition
+			p.Policy.LingerFor = min(p.Policy.LingerFor, 8*time.Millisecond)
+		}),
+		stretch(longDelays, 6, func(*plan.Plan) {}, fullBatches, wideTopics),
+		stretch(longFields, 6, func(p *plan.Plan) {
+			if p.Cluster != nil {
+				p.Cluster.MoveRate = 0
+			}
+		}, wideTopics),
+		family,
+	)
+}
+
+func tightenLimits(w *sim.World, p *plan.Plan) {
+	switch {
+	case p.Has(engineAlone):
+		p.LimitDivisor = pick(w, 1<<10, 1<<14)
+	case p.Has(services...):
+		p.LimitDivisor = pick(w, 1<<8, 1<<10)
+	default:
+		p.LimitDivisor = pick(w, 1<<8, 1<<12)
+		// A group splits its work into parts only if it has several partitions.
+		if p.HasReplicas() {
+			p.Topics[0].Partitions = max(p.Topics[0].Partitions, metastore.Groups+1)
+		}
+	}
 }
 
 // quantity is a kind of size that can be stretched, up to the product's limit.
 type quantity struct {
 	name    string
 	limit   int
-	feature feature
+	feature plan.Name
 	// If allowance is not 0, the quantity is costly. It is then stretched only now and then during
 	// the traffic, until those sizes add up to the allowance.
 	allowance int
@@ -81,65 +131,22 @@ type sizes struct {
 	reached map[string]int // by goal
 }
 
-// stretch decides which sizes the run stretches, and reduces its traffic. Like setUp, it derives
-// the features from the seed instead of drawing a choice.
+// stretch prepares a run that stretches sizes, and reduces its traffic.
 func (r *run) stretch(o Options) {
 	p := &r.plan
-	features := stretches[derive(o.Seed, "sizes", len(stretches))]
-	if o.largest != "" {
-		features = []feature{o.largest}
-	}
-	if len(features) == 0 || p.FromFile || !r.mayStretch(o.Profile) {
-		return
-	}
 	r.sizes = sizes{
 		forced: o.largest != "", spent: map[quantity]int{}, reached: map[string]int{},
 		nextAt: map[quantity]env.Instant{},
-	}
-	for _, f := range features {
-		p.note(f, f != manyChildren || p.Cluster != nil && p.service() == "")
-	}
-
-	if c := p.Cluster; c != nil {
-		if r.uses(manyChildren) && !slices.Contains(c.Features, children) {
-			c.Features = append(c.Features, children)
-		}
-		if r.uses(longFields) {
-			c.MoveRate = 0
-		}
-	}
-	if r.uses(fullBatches) {
-		p.Size = min(p.Size, 600)
-	}
-	if r.uses(manyChildren) { // each partition has a worker for each child
-		p.Topics[0].Partitions = min(p.Topics[0].Partitions, 2)
 	}
 	p.Topics[0].Partitions = r.size(partitionCount, p.Topics[0].Partitions)
 	if r.uses(durableLeases) { // both topics get the same messages
 		p.Topics[1].Partitions = p.Topics[0].Partitions
 	}
-	switch {
-	case !r.isStretched():
-	case p.Stuck > 0 || p.Cluster != nil && p.Cluster.Outage > stepTimeout:
-		// A long outage needs the full duration, so these runs send less often instead.
-		p.Think *= 3
-	default:
+	if p.Stuck > 0 || p.Cluster != nil && p.Cluster.Outage > stepTimeout {
+		p.Think *= 3 // a long outage needs the full duration, so these runs send less often instead
+	} else {
 		p.Traffic = min(p.Traffic/2, 12*time.Second)
 	}
-}
-
-// mayStretch reports whether the plan's sizes may be stretched. Some plans create their situation
-// through particular sizes, which must then stay as they are.
-func (r *run) mayStretch(profile Profile) bool {
-	p := &r.plan
-	mixed := slices.Contains([]Profile{NodeProfile, ClusterProfile, ReplicasProfile}, profile.Base())
-	special := p.Wide > 0 || p.Retention > 0 || p.Frame > 0 || p.Size > 20_000 || r.uses(namedActions)
-	special = special || r.uses(steadyLoad) || r.uses(scheduling) || r.uses(handingOn)
-	return r.uses(ordering) || mixed && !special
-}
-
-func (r *run) isStretched() bool {
-	return slices.ContainsFunc([]feature{fullBatches, wideTopics, manyChildren, longDelays, longFields}, r.uses)
 }
 
 // size returns usual, unless the run stretches q. It then returns a size between usual and q's
@@ -215,7 +222,7 @@ func (r *run) padHeaders(headers map[string]string) {
 // the producers slow down for them.
 func (f *clusterRun) drawChildren() (names []string) {
 	most := childCount.limit
-	if f.has(remoteChild) {
+	if f.uses(remoteChild) {
 		most--
 	}
 	// A hundred children take seconds of CPU, so most runs have only a few.

@@ -14,6 +14,7 @@ import (
 	"narad/sim/check"
 	"narad/sim/disk"
 	"narad/sim/history"
+	"narad/sim/plan"
 	"narad/sim/scenario"
 )
 
@@ -31,31 +32,31 @@ func Playing(r *scenario.Run) Options { return Options{Seed: r.Seed, play: r} }
 // scenarioPlan returns a plan in which nothing goes wrong by itself. In a random run, FaultGap,
 // Churn and the limits start tasks that inject faults and change topics. Here they only tell the
 // clients' checks which errors to allow.
-func scenarioPlan(s *scenario.Scenario) plan {
-	p := plan{
-		Machines: s.Nodes, Latency: steadyLatency(), SharedReads: true, FromFile: true,
-		Interval: s.Storage.CommitInterval, Tick: s.Storage.TickInterval, IdleAfter: s.Storage.IdleAfter,
-		Segment: s.Storage.SegmentBytes, WALSegment: s.Storage.WALSegmentBytes,
-		Preallocate: s.Storage.Preallocate, ScrubInterval: s.Storage.ScrubInterval,
-	}
-	p.Frame = s.Storage.FrameBytes
+func scenarioPlan(s *scenario.Scenario) plan.Plan {
+	p := plan.Default()
+	p.Machines, p.Latency, p.FromFile = s.Nodes, steadyLatency(), true
+	p.Interval, p.Tick, p.IdleAfter = s.Storage.CommitInterval, s.Storage.TickInterval, s.Storage.IdleAfter
+	p.Segment, p.WALSegment, p.Frame = s.Storage.SegmentBytes, s.Storage.WALSegmentBytes, s.Storage.FrameBytes
+	p.Preallocate, p.ScrubInterval = s.Storage.Preallocate, s.Storage.ScrubInterval
 	if s.Disk != nil { // a volume adds the rest; see volume.syncTime
 		p.Latency.Sync = sim.Range{Max: s.Disk.Latency / 10}
 	}
 	p.Churn = time.Second // any fault may keep a topic from being created
-	p.Throttles, p.LimitsSize = s.HasLimits(), s.HasLimits()
+	if s.HasLimits() {
+		p.Features = append(p.Features, throttling, limitingSize)
+	}
 	if s.Storage.Zstd {
 		p.Codec = record.CodecZstd
 	}
 	if s.Nodes > 1 {
-		p.Cluster = &clusterPlan{Net: healthyNet, Lag: 10 * time.Millisecond, Roam: 100}
+		p.Cluster = &plan.Cluster{Net: healthyNet, Lag: 10 * time.Millisecond, Roam: 100}
 	}
 	if s.Has("fail-disk", "fill-disk") {
 		p.FaultGap = time.Second
 	}
 	for _, t := range s.Topics {
 		if t.Remote {
-			p.Cluster.Features = []feature{remoteChild}
+			p.Features = append(p.Features, remoteChild)
 			continue
 		}
 		p.Topics = append(p.Topics, t.Spec)
@@ -493,5 +494,8 @@ func (p *player) checkPurges() {
 
 // scenarioPolicy starves no task, so that the times in a scenario mean what they say.
 func scenarioPolicy(seed uint64) sim.Policy {
-	return sim.Policy{Kind: policyOf(seed, NodeProfile).Kind}
+	if plan.Derive(seed, string(priorities), 3) == 0 {
+		return sim.Policy{Kind: sim.Priority}
+	}
+	return sim.Policy{Kind: sim.Uniform}
 }

@@ -153,7 +153,7 @@ func (m *meter) recoverFrom(c diskCopy, d *disk.Disk) (map[cost.Copy]bool, error
 	machine.Boot(func(e *env.Env) {
 		defer w.Stop()
 		var eng *engine.Internals
-		if eng, err = engine.Private.Open("data", p.plan.engineOptions(e)); err != nil {
+		if eng, err = engine.Private.Open("data", p.engineOptions(e)); err != nil {
 			return
 		}
 		for _, t := range eng.Topics("", 0) {

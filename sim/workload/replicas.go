@@ -12,6 +12,7 @@ import (
 	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
 // This file adds topics with three copies. Each partition belongs to a Raft group
@@ -22,7 +23,7 @@ import (
 // one known fault, and so can be checked more strictly than the traffic.
 
 func init() {
-	registerInCluster(func(r *run) bool { return r.uses(feature(ReplicasProfile)) }, func(f *clusterRun) part {
+	registerInCluster(using(replicatedLoad), func(f *clusterRun) part {
 		r := f.newReplicasRun()
 		p := r.judging()
 		p.setUp, p.traffic, p.heal = r.attachChildren, r.startTraffic, r.healGroups
@@ -31,89 +32,95 @@ func init() {
 	})
 }
 
-// ReplicasProfile runs the nodes and strikes of ClusterProfile with replicated topics. It also
+// replicatedLoad has the clients and the strikes of the mixed load, on replicated topics. It also
 // destroys volumes, but only while every group has all its replicas. The nodes' checkers assume one
 // copy, so they get no events. The history and [check.Replicas] judge what the clients are told.
-const ReplicasProfile Profile = "replicas"
+const replicatedLoad plan.Name = "replicated load"
 
-// The features of ReplicasProfile. Most are drawn for a third of the seeds; see withReplicas.
+// The features of that workload. Some also occur with restores.
 const (
-	delays      feature = "delays"
-	deadLetters feature = "dead letters"
-	redrives    feature = "redrives"
-	idempotence feature = "idempotent produce"
-	bitFlips    feature = "bit flips"
-	mixedTopics feature = "ordinary topics"
-	twoLosses   feature = "two lost volumes" // in a quarter of the prompt runs
+	delays      plan.Name = "delays"
+	deadLetters plan.Name = "dead letters"
+	redrives    plan.Name = "redrives"
+	idempotence plan.Name = "idempotent produce"
+	bitFlips    plan.Name = "bit flips"
+	mixedTopics plan.Name = "ordinary topics"
+	twoLosses   plan.Name = "two lost volumes"
 )
+
+func init() {
+	needsLoad := plan.Needing("it is a step of that workload", replicatedLoad)
+	needsJudge := plan.Needing("the other workloads draw their own", replicatedLoad, restoring)
+	ofTracked := needs(needsJudge, plan.Needing("only a tracked topic has them", tracking))
+	features.Register(
+		plan.Feature{
+			Name: replicatedLoad, Stage: plan.Workload, Share: 70, Adjust: withReplicas,
+			Needs: needs(plan.Needing("its scripts act on Raft groups", threeReplicas)),
+		},
+		plan.Feature{Name: mixedTopics, Stage: plan.Surroundings, Share: 40, Needs: needs(needsJudge)},
+		plan.Feature{
+			Name: delays, Stage: plan.Topics, Share: 50, Needs: ofTracked,
+			Adjust: func(_ *sim.World, p *plan.Plan) { p.Tracked.Delayed, p.Tracked.Horizon = 50, 20*time.Second },
+		},
+		plan.Feature{
+			Name: idempotence, Stage: plan.Topics, Share: 50, Needs: ofTracked,
+			Conflicts: conflicts("deduplication compares the wall clocks of two nodes", clockSkew),
+			Adjust:    func(_ *sim.World, p *plan.Plan) { p.Tracked.Named = 66 },
+		},
+		plan.Feature{Name: deadLetters, Stage: plan.Topics, Share: 50, Needs: ofTracked, Adjust: addDeadLetterTopic},
+		plan.Feature{
+			Name: redrives, Stage: plan.Operators, Share: 50,
+			Needs: needs(needsLoad, plan.Needing("it needs something to redrive", deadLetters)),
+			Conflicts: conflicts("the judge does not model that a purge also removes the messages "+
+				"that were redriven from an earlier incarnation", purges),
+			Adjust: func(_ *sim.World, p *plan.Plan) { p.Tracked.Redrive = p.Traffic / 2 },
+		},
+		plan.Feature{Name: bitFlips, Stage: plan.Faults, Share: 33, Needs: needs(needsLoad)},
+		plan.Feature{
+			Name: twoLosses, Stage: plan.Faults, Share: 25, Needs: needs(needsLoad),
+			Conflicts: conflicts("its script has time bounds", delayingTasks...),
+			// The metastore must keep its majority.
+			Adjust: func(_ *sim.World, p *plan.Plan) { p.Machines = 5 },
+		},
+	)
+}
 
 // shortProbation limits how long a node that has failed must stay healthy before it gets its
 // leadership back. The product's minutes would outlast a script.
 const shortProbation = 2 * time.Second
 
-func withReplicas(w *sim.World, p *plan) {
+func withReplicas(w *sim.World, p *plan.Plan) {
+	drawClients(w, p)
 	clustered(w, p)
 	c := p.Cluster
+	p.Traffic, c.Outage = min(p.Traffic, 90*time.Second), min(c.Outage, 80*time.Second)
+	c.Strikes = append(c.Strikes, "wipe", "wipe")
+	p.Topics = p.Topics[:1]
+	replicate(w, p)
+}
+
+// replicate gives the only topic three copies.
+func replicate(w *sim.World, p *plan.Plan) {
+	p.Topics[0].Replicas = metastore.ReplicationFactor
 	// A replica that falls behind the tail needs a full copy (a fill), so a short tail makes fills
 	// common.
-	c.TailBytes = pick(w, 1<<8, 1<<12, 1<<20)
-	c.Strikes = append(c.Strikes, "wipe", "wipe")
-	c.Features = slices.DeleteFunc(c.Features, func(f feature) bool {
-		return f == bursts || f == topicChanges
-	})
-	p.Churn, p.Traffic, c.Outage = 0, min(p.Traffic, 90*time.Second), min(c.Outage, 80*time.Second)
-	on := func(f feature) bool { return p.note(f, w.Chance(1, 3)) }
-
-	spec := p.Topics[0]
-	spec.Replicas = 3
-	oneIn := 4
-	// A record may be deleted only once every child has it, so that combination is drawn more
-	// often.
-	if slices.Contains(c.Features, children) {
-		oneIn = 2
-	}
-	spec.DeleteAcked = p.note(deletingAcked, w.Chance(1, oneIn))
-	p.Pauses = on(pausing)
-	on(purges)
-	on(bitFlips)
-	on(mixedTopics)
-	on(growth)
-	if p.note(twoLosses, c.Prompt && w.Chance(1, 4)) {
-		p.Machines = 5 // so that the metastore keeps its majority
-	}
-	spec.Tracked = slices.Contains([]bool{on(delays), on(idempotence), on(deadLetters)}, true)
-	p.Topics = []engine.TopicSpec{spec}
-	if spec.Tracked {
-		trackBlackBox(w, p)
-	}
-	if slices.Contains(p.Mix, string(deadLetters)) {
-		spec.Name = "dead"
-		p.Topics = append(p.Topics, spec)
-		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 1+w.Choose(3), spec.Name
-		// A purge would remove redriven messages whichever incarnation they were first produced to,
-		// and the judge does not model that.
-		if p.note(redrives, w.Chance(1, 2) && !slices.Contains(p.Mix, string(purges))) {
-			p.Tracked.Redrive = p.Traffic / 2
-		}
-	}
+	p.Cluster.TailBytes = pick(w, 1<<8, 1<<12, 1<<20)
 }
 
-// trackBlackBox has the clients use the features of tracked topics that the plan has drawn.
-func trackBlackBox(w *sim.World, p *plan) {
-	p.Tracked = trackedPlan{Entries: pick(w, 8, 64), Horizon: 2 * time.Second}
+// trackBlackBox makes the only topic tracked, and has the clients use that.
+func trackBlackBox(w *sim.World, p *plan.Plan) {
+	p.Topics[0].Tracked = true
+	p.Tracked = plan.Tracked{Entries: pick(w, 8, 64), Horizon: 2 * time.Second}
 	p.Clients.Nack *= 3
 	p.Annotated = true
-	if slices.Contains(p.Mix, string(delays)) {
-		p.Tracked.Delayed, p.Tracked.Horizon = 50, 20*time.Second
-	}
-	// Deduplication compares the wall clocks of the nodes that accept a message and its repeat, so
-	// runs with skewed clocks use no IDs.
-	if slices.Contains(p.Mix, string(idempotence)) && !p.Cluster.has(clockSkew) {
-		p.Tracked.Named = 66
-	}
 }
 
-func (p *plan) hasReplicas() bool { return p.Cluster != nil && p.Cluster.TailBytes > 0 }
+func addDeadLetterTopic(w *sim.World, p *plan.Plan) {
+	dead := p.Topics[0]
+	dead.Name = "dead"
+	p.Topics = append(p.Topics, dead)
+	p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 1+w.Choose(3), dead.Name
+}
 
 // replicasRun is the state of a run with replicated topics.
 type replicasRun struct {
@@ -167,7 +174,7 @@ func (r *replicasRun) judging() part {
 // attachChildren attaches most children at once, and the others during the traffic.
 func (r *replicasRun) attachChildren() {
 	for _, k := range r.judge.Children {
-		if r.w.Chance(2, 3) || r.plan.hasRestores() {
+		if r.w.Chance(2, 3) || r.uses(restoring) {
 			r.await("AVL-01", "could not attach "+k.Name, changeTimeout, func() string { return r.attach(k) })
 			continue
 		}
@@ -199,7 +206,7 @@ func (r *replicasRun) healGroups() {
 func (r *replicasRun) scripts() {
 	r.judge.NoLostResponses, r.judge.NoFailover = r.plan.Cluster.Prompt, r.plan.Cluster.Prompt
 	r.driftApart()
-	if r.isStretched() { // such a run is already slow, so it skips most scripts
+	if r.uses(stretches...) { // such a run is already slow, so it skips most scripts
 		r.loseLeader()
 		return
 	}
@@ -209,7 +216,7 @@ func (r *replicasRun) scripts() {
 }
 
 func (r *replicasRun) finale() {
-	if r.isStretched() {
+	if r.uses(stretches...) {
 		return
 	}
 	r.expire()
@@ -328,7 +335,7 @@ func (f *clusterRun) incomplete() string {
 // awaitGroups waits until every Raft group has all its replicas, and keeps them for longer than it
 // takes a leader to notice a loss. No fault may be active.
 func (f *clusterRun) awaitGroups() {
-	if !f.plan.hasReplicas() {
+	if !f.plan.HasReplicas() {
 		return
 	}
 	f.await("REP-02", "a group lacks a copy despite having no faults", drainLimit, func() string {

@@ -46,17 +46,17 @@ func (r *replicasRun) drawTopics() {
 		add(neighborTopic, metastore.ReplicationFactor)
 		r.added[len(r.added)-1].Partitions = metastore.Groups
 	}
-	if r.has(remoteChild) {
+	if r.uses(remoteChild) {
 		link(check.ReplicaChild{Parent: parent.Name, Name: remoteName, Remote: true})
 	}
-	if !r.has(children) {
+	if !r.uses(children) {
 		return
 	}
 	r.fanout = fanout.Settings{BatchRecords: pick(r.w, 0, 1, 5), Linger: pick(r.w, 0, -1, time.Second)}
 	for _, name := range r.drawChildren() {
 		k := check.ReplicaChild{Parent: parent.Name, Name: name}
 		// A retention of one hour leaves no room for a delay.
-		if !r.has(retention) {
+		if !r.uses(retention) {
 			k.Delay = r.delay(pick(r.w, 0, 0, 300*time.Millisecond, 10*time.Second))
 		}
 		add(name, pick(r.w, 3, 3, 1))

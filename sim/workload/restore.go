@@ -14,10 +14,10 @@ import (
 	"narad/engine/topicdir"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/record"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/history"
+	"narad/sim/plan"
 )
 
 // This file adds runs in which volumes and metadata go back in time. An operator takes
@@ -31,71 +31,56 @@ import (
 // Only the messages that no remaining volume has may be lost. All others must be delivered, or be
 // reported as quarantined, and every partition must work again afterwards (AVL-16).
 
-func init() { registerInCluster(using(feature(RestoreClusterProfile)), withBackups) }
-
-// RestoreClusterProfile runs the nodes and strikes of ClusterProfile while an operator takes
+// restoring is the workload with the clients and the strikes of the mixed load, whose operator takes
 // snapshots and follows docs/operations/recovery.md. The nodes' checkers assume that no disk goes
-// back in time, so it has the judge of ReplicasProfile.
-const RestoreClusterProfile Profile = "restore-cluster"
+// back in time, so it has the judge of replicatedLoad.
+const restoring plan.Name = "restores"
 
-// The features that only RestoreClusterProfile has.
+// The features that only that workload has.
 const (
-	recoveries  feature = "recoveries" // the whole cluster's metadata goes back in time
-	rewinds     feature = "rewinds"    // likewise, without any command
-	replicating feature = "replicated topics"
-	backlog     feature = "backlog" // nobody consumes before the drain
+	recoveries plan.Name = "recoveries" // the whole cluster's metadata goes back in time
+	rewinds    plan.Name = "rewinds"    // likewise, without any command
+	backlog    plan.Name = "backlog"    // nobody consumes before the drain
 )
 
-func withRestores(w *sim.World, p *plan) {
-	clustered(w, p)
-	c := p.Cluster
-	c.Features = slices.DeleteFunc(c.Features, func(f feature) bool {
-		return !slices.Contains([]feature{children, clockSkew, spaceFloor}, f)
-	})
-	p.Codec, p.Size = record.CodecNone, min(p.Size, 600) // so that payloads can be found on disk
-	p.Churn = 0
-	p.Traffic, c.Outage = min(p.Traffic+5*time.Second, time.Minute), min(c.Outage, 40*time.Second)
-	p.Crashes = min(p.Crashes, 6)
-	on := func(f feature) bool { return p.note(f, w.Chance(1, 2)) }
-
-	spec := p.Topics[0]
-	spec.RetentionMs = 0
-	spec.DeleteAcked = p.note(deletingAcked, w.Chance(1, 5))
-	if p.note(tracking, w.Chance(1, 3)) {
-		spec.Tracked = true
-		on(delays)
-		on(idempotence)
-		trackBlackBox(w, p)
-	}
-	p.Topics = []engine.TopicSpec{spec}
-	if spec.Tracked && on(deadLetters) {
-		spec.Name = "dead"
-		p.Topics = append(p.Topics, spec)
-		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 1+w.Choose(2), spec.Name
-	}
-	on(purges)
-	on(growth)
-	on(mixedTopics)
-	if on(backlog) {
-		p.Consumers = 0
-	}
-	recovers := on(recoveries)
-	if !p.note(replicating, w.Chance(1, 4)) {
-		on(rewinds) // replicated topics do not promise to survive a rewind
-		return
-	}
-	for i := range p.Topics {
-		p.Topics[i].Replicas = metastore.ReplicationFactor
-	}
-	c.TailBytes = pick(w, 1<<8, 1<<12, 1<<20)
-	// With exactly three nodes, every copy is where any metadata expects it. On another node, a
-	// copy would only be quarantined.
-	if recovers {
-		p.Machines, p.Crashes = metastore.ReplicationFactor, min(p.Crashes, 3)
-	}
+func init() {
+	needsLoad := needs(plan.Needing("it is a step of that workload", restoring))
+	features.Register(
+		plan.Feature{
+			Name: restoring, Stage: plan.Workload, Needs: needs(needsPeers), Adjust: withRestores,
+			Conflicts: conflicts("its judge must find the payloads on disk", compression),
+		},
+		plan.Feature{
+			Name: backlog, Stage: plan.Surroundings, Share: 50, Needs: needsLoad,
+			Adjust: func(_ *sim.World, p *plan.Plan) { p.Consumers = 0 },
+		},
+		plan.Feature{
+			Name: recoveries, Stage: plan.Faults, Share: 50, Needs: needsLoad,
+			Adjust: func(_ *sim.World, p *plan.Plan) {
+				// With exactly three nodes, every copy is where any metadata expects it. On another
+				// node, a copy would only be quarantined.
+				if p.Has(threeReplicas) {
+					p.Machines, p.Crashes = metastore.ReplicationFactor, min(p.Crashes, 3)
+				}
+			},
+		},
+		plan.Feature{
+			Name: rewinds, Stage: plan.Faults, Share: 50, Needs: needsLoad,
+			Conflicts: conflicts("replicated topics do not promise to survive a rewind", threeReplicas),
+		},
+	)
+	registerInCluster(using(restoring), withBackups)
 }
 
-func (p *plan) hasRestores() bool { return slices.Contains(p.Mix, string(RestoreClusterProfile)) }
+func withRestores(w *sim.World, p *plan.Plan) {
+	drawClients(w, p)
+	clustered(w, p)
+	p.Traffic = min(p.Traffic+5*time.Second, time.Minute)
+	p.Cluster.Outage, p.Crashes = min(p.Cluster.Outage, 40*time.Second), min(p.Crashes, 6)
+	if p.Topics = p.Topics[:1]; p.Has(threeReplicas) {
+		replicate(w, p)
+	}
+}
 
 // restoreRun is the state of a run with restores.
 type restoreRun struct {
@@ -114,7 +99,7 @@ func withBackups(f *clusterRun) part {
 	r := &restoreRun{replicasRun: f.newReplicasRun(), widest: map[engine.Incarnation]int32{}}
 	f.restores = r
 	r.judge.DeadLetters = r.plan.Topics[0].DeadLetterTopic
-	if !r.uses(replicating) {
+	if !r.uses(threeReplicas) {
 		for i := range r.added {
 			r.added[i].Replicas = 0
 		}
@@ -193,7 +178,7 @@ func (r *restoreRun) operate() {
 		case f == purges:
 			r.advance()
 			_ = r.purgeFirst()
-		case !r.has(children):
+		case !r.uses(children):
 			// Not in runs with children: a deletion detaches them, which the judge does not model.
 			r.recreate()
 		}
@@ -376,20 +361,20 @@ func (r *restoreRun) recover() {
 	if len(r.backups) == 0 || r.someoneLeft() {
 		return
 	}
-	if r.uses(replicating) && (len(r.nodes) > metastore.ReplicationFactor || r.incomplete() != "") {
+	if r.uses(threeReplicas) && (len(r.nodes) > metastore.ReplicationFactor || r.incomplete() != "") {
 		return
 	}
 	from := map[*node]*snapshot{}
 	together := r.w.Chance(1, 3)
 	for _, n := range r.nodes {
 		from[n] = nil
-		if !together && !r.uses(replicating) && r.w.Chance(1, 3) {
+		if !together && !r.uses(threeReplicas) && r.w.Chance(1, 3) {
 			from[n] = r.anySnapshot(n)
 		}
 	}
 	backup := pick(r.w, r.backups...)
 	chosen := pick(r.w, backup...)
-	if together && r.uses(replicating) {
+	if together && r.uses(threeReplicas) {
 		chosen = slices.MaxFunc(backup, func(a, b *snapshot) int {
 			return cmp.Compare(a.state.Sequence(), b.state.Sequence())
 		})

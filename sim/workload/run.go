@@ -14,64 +14,12 @@ import (
 	"narad/sim/fronts"
 	"narad/sim/history"
 	"narad/sim/model"
+	"narad/sim/plan"
 	"narad/sim/scenario"
 	"narad/sim/shrink"
 )
 
 // This file is the entry point. Run draws a plan, simulates it (driver.go) and collects the result.
-
-// Profile names a workload: the kind of traffic and faults that a run emphasizes.
-type Profile string
-
-// The profiles.
-const (
-	// NodeProfile is one node, with a random plan that combines the profiles below.
-	NodeProfile Profile = "node"
-	// LongProfile runs three independent nodes for ten minutes, with a fixed plan, to measure
-	// simulation speed.
-	LongProfile      Profile = "long"
-	CancelProfile    Profile = "cancel"    // consumers that leave early
-	PinnedProfile    Profile = "pinned"    // pinned and topic-wide consumers together
-	SparseProfile    Profile = "sparse"    // seconds between messages
-	CapsProfile      Profile = "caps"      // caps that withhold messages most of the time
-	SlowDiskProfile  Profile = "slowdisk"  // slow and stalled file operations
-	ReadErrorProfile Profile = "readerror" // transient read errors in partition logs
-	LockstepProfile  Profile = "lockstep"  // everything happens at whole milliseconds
-	BigProfile       Profile = "big"       // messages of up to 1 MiB
-	DiskFaultProfile Profile = "diskfault" // periods of failing writes and syncs
-	FewFilesProfile  Profile = "fewfiles"  // many partitions, few descriptors, failing lookups
-	ChurnProfile     Profile = "churn"     // topics that are deleted, recreated, purged and altered
-	RetentionProfile Profile = "retention" // hours of traffic with a one-hour retention
-	ParkedProfile    Profile = "parked"    // ten thousand parked consumers
-	// GapProfile has consumers that race for messages which retention has just removed, while
-	// topics are purged.
-	GapProfile  Profile = "gap"
-	WideProfile Profile = "wide" // thousands of messages acked ahead
-	RotProfile  Profile = "rot"  // bit flips in stored frames
-	// StuckProfile has one partition that fails every operation for a long time.
-	StuckProfile   Profile = "stuck"
-	GarbageProfile Profile = "garbage" // power losses that leave garbage in new sectors
-	// LyingProfile has a disk that loses or misplaces acknowledged writes, or flips bits.
-	LyingProfile Profile = "lies"
-)
-
-// Profiles lists all profiles.
-func Profiles() []Profile {
-	list := []Profile{NodeProfile, LongProfile}
-	list = append(append(list, optionProfiles...),
-		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile,
-		RestoreClusterProfile, NamedProfile, SteadyProfile, SchedulesProfile, FanoutOnlyProfile,
-		GeneratedProfile, EnumeratedProfile, ErasuresProfile)
-	return append(list, orderedProfiles...)
-}
-
-// optionProfiles are the profiles that apply one [option] to the base plan.
-var optionProfiles = []Profile{
-	CancelProfile, PinnedProfile, SparseProfile, CapsProfile, SlowDiskProfile, ReadErrorProfile,
-	LockstepProfile, BigProfile, ChurnProfile, DiskFaultProfile, FewFilesProfile, GapProfile,
-	RotProfile, StuckProfile, GarbageProfile, LyingProfile, WideProfile, RetentionProfile,
-	ParkedProfile, SwarmProfile, MetadataFaultsProfile, ClusterProfile,
-}
 
 // Options configure a run. The zero value runs seed 0 of NodeProfile.
 type Options struct {
@@ -93,7 +41,7 @@ type Options struct {
 
 	play      *scenario.Run // see Playing
 	unordered bool          // gives the ordered profiles an ordinary topic, to test their checker
-	largest   feature       // stretches these sizes, always to their limits
+	largest   plan.Name     // stretches these sizes, always to their limits
 }
 
 // Result is the outcome of a run, with its statistics.
@@ -150,7 +98,7 @@ func (r *Result) Faults() int {
 type run struct {
 	w         *sim.World
 	e         *env.Env // the environment outside the simulated machines
-	plan      plan
+	plan      plan.Plan
 	scenario  *scenario.Run // nil unless the run plays one
 	meter     *meter        // nil unless that scenario's costs are measured
 	messages  *check.Messages
@@ -211,6 +159,7 @@ type run struct {
 	strikes    int
 	scripts    int
 	unordered  bool // see Options
+	hasPolicy  bool // the World was created with a policy that is not plain
 	lingered   bool // something other than the policy asked to hold tasks at a point
 }
 
@@ -233,12 +182,12 @@ func Run(o Options) Result {
 
 	res := r.result(o, r.tellScenario(r.waiveLies(r.drive())))
 	res.Plan = drawn
-	res.Used = r.used(o.policy())
+	res.Used = r.used()
 	res.PlanChoices = r.planned
 	res.Operations = r.requests
 	res.Calls, res.Parts = r.calls, r.reached
 	res.Clustered = r.plan.Cluster != nil && r.plan.Machines > 1
-	res.Workload = r.plan.workload()
+	res.Workload = r.workload()
 	r.watch.done(res)
 	return res
 }
@@ -246,16 +195,14 @@ func Run(o Options) Result {
 // PlanOf returns the Result.Plan of the run with these options, without simulating it.
 func PlanOf(o Options) string { return newRun(o).plan.String() }
 
-func (o Options) policy() sim.Policy {
-	if o.play != nil {
-		return scenarioPolicy(o.Seed)
-	}
-	return o.Limits.policy(policyOf(o.Seed, o.Profile))
-}
-
 // newRun draws the plan of a run, and starts nothing.
 func newRun(o Options) *run {
-	policy := o.policy()
+	var selected plan.Set
+	policy := scenarioPolicy(o.Seed)
+	if o.play == nil {
+		selected = o.featuresOf()
+		policy = policyOf(o.Seed, selected)
+	}
 	so := sim.Options{
 		Seed:     o.Seed,
 		Choices:  o.Choices,
@@ -292,7 +239,7 @@ func newRun(o Options) *run {
 		limits:   o.Limits,
 		watch:    o.Watch,
 	}
-	r.unordered = o.unordered
+	r.unordered, r.hasPolicy = o.unordered, !isPlain(policy)
 	if r.allow = o.Allow; o.play != nil && o.Allow == nil {
 		r.allow = o.play.Scenario.Allow
 	}
@@ -301,13 +248,16 @@ func newRun(o Options) *run {
 
 	if o.play != nil {
 		r.scenario, r.plan = o.play, scenarioPlan(o.play.Scenario)
-	} else if o.Profile == LongProfile {
-		r.plan = benchmarkPlan(10 * time.Minute)
 	} else {
-		r.plan = planFor(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
-		r.drawFronts(o)
+		r.plan = features.Draw(w, selected, policy)
+		r.enterFeatures(selected)
 	}
-	r.stretch(o)
+	if r.uses(requests) {
+		r.openFronts()
+	}
+	if r.uses(stretches...) {
+		r.stretch(o)
+	}
 	r.dropTopics()
 	r.plan = o.Limits.cut(r.plan)
 	r.throttler = &throttler{r}

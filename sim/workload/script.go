@@ -27,7 +27,7 @@ func init() {
 				n.queueAppends()
 			}
 			r.awaitForgotten() // the script has deleted its topic
-			if r.plan.Wears && r.mayPlay() {
+			if r.uses(wearing) && r.mayPlay() {
 				r.damageCopies()
 			}
 		}}
@@ -82,7 +82,7 @@ func (n *node) playScript() {
 	// Rolls 1 to len(finalScripts) select a script. Higher rolls select none, and so does 0, which
 	// is what a shrunk run tends to draw.
 	roll := r.w.Choose(len(finalScripts) * 100 / scriptPercent)
-	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.hasMetadataFaults()
+	unreliable := r.plan.Lies > 0 || r.uses(garbageSectors) || r.uses(failingMetadata)
 	if roll == 0 || roll > len(finalScripts) || unreliable {
 		return
 	}

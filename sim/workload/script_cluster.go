@@ -50,7 +50,7 @@ var clusterScripts = []clusterScript{
 
 // playScript plays a script in most runs. A run with stretched sizes is already slow, and has none.
 func (f *clusterRun) playScript() {
-	if f.isStretched() || !f.w.Chance(5, 6) || !f.mayPlay() {
+	if f.uses(stretches...) || !f.w.Chance(5, 6) || !f.mayPlay() {
 		return
 	}
 	s := pick(f.w, clusterScripts...)

@@ -42,7 +42,7 @@ func (r *run) pinnedTopic() engine.TopicSpec {
 // pinSpace plays this script on a single node, or in a cluster with one copy.
 func (n *node) pinSpace() {
 	r := n.run
-	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.hasMetadataFaults()
+	unreliable := r.plan.Lies > 0 || r.uses(garbageSectors) || r.uses(failingMetadata)
 	if !r.plan.Reclaim || unreliable || !r.w.Chance(1, 2) || !r.mayPlay() {
 		return
 	}

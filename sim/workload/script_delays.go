@@ -14,7 +14,7 @@ import (
 // This file has the script for delays as long as the product allows, which no drain could wait for.
 
 func init() {
-	registerInCluster(func(r *run) bool { return r.plan.service() != "" && r.uses(longDelays) },
+	registerInCluster(func(r *run) bool { return r.uses(services...) && r.uses(longDelays) },
 		func(f *clusterRun) part { return part{finale: f.outlastDelays} })
 }
 
@@ -71,14 +71,14 @@ func (f *clusterRun) outlastDelays() {
 	expect("RTY-05", parent)
 	expect("FAN-08", child)
 	// A Raft entry that is applied after a restart may be timed by the slowest clock.
-	if f.plan.hasReplicas() {
+	if f.plan.HasReplicas() {
 		margin += f.clockSpread()
 	}
 	f.stopUntil(began.Add(delay + margin))
 	expect("RTY-05", parent, "delayed", "nacked")
 	// A replica that applies a record again after the outage mistakes the elapsed time for a
 	// difference between clocks. So the end of the link's delay is checked only with one copy.
-	if !f.plan.hasReplicas() {
+	if !f.plan.HasReplicas() {
 		expect("FAN-08", child, "nacked") // the other needs its own delay and the link's
 	}
 }

@@ -14,7 +14,7 @@ import (
 // records are on their way to them. Workers must get every accepted message before any of that
 // space returns, even if a node restarts meanwhile (REP-08).
 func (r *replicasRun) fillDisksUnderLoad() {
-	if !r.has(spaceFloor) || !r.plan.Cluster.Prompt || !r.tryBeginScript("disks fill up under load") {
+	if !r.uses(spaceFloor) || !r.plan.Cluster.Prompt || !r.tryBeginScript("disks fill up under load") {
 		return
 	}
 	r.judge.NoLostResponses, r.judge.NoFailover = false, false

@@ -12,7 +12,7 @@ import (
 // history holds each to its deadline (LIM-05).
 
 func init() {
-	register(func(r *run) bool { return r.plan.Throttles }, func(r *run) part {
+	register(func(r *run) bool { return r.uses(throttling) }, func(r *run) part {
 		return part{scripts: r.useLimitsFully}
 	})
 }

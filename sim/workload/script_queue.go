@@ -17,7 +17,7 @@ import (
 // fill them.
 func (n *node) queueAppends() {
 	r := n.run
-	if r.plan.LimitDivisor == 0 || n.blackBox || r.plan.Lies > 0 || r.plan.Garbage || !r.mayPlay() {
+	if r.plan.LimitDivisor == 0 || n.blackBox || r.plan.Lies > 0 || r.uses(garbageSectors) || !r.mayPlay() {
 		return
 	}
 	s := &stage{r, n, engine.TopicSpec{Name: "queued", Partitions: 1, Visibility: time.Minute}}

@@ -329,7 +329,7 @@ func (r *replicasRun) damageOneFile(n *node) {
 // however far apart the wall clocks are, and even if one of them is stepped (REP-06).
 func (r *replicasRun) outlastDelay() {
 	const third, slack = 20 * time.Second, 10 * time.Second
-	if !r.uses(delays) || !r.has(clockSkew) || !r.plan.Cluster.Prompt {
+	if !r.uses(delays) || !r.uses(clockSkew) || !r.plan.Cluster.Prompt {
 		return
 	}
 	if !r.tryBeginScript("a delay outlasts its leader") {
@@ -494,7 +494,7 @@ func (r *replicasRun) recoverGroups() {
 // expire occasionally lets all records pass their retention, so that a later fill has no records to
 // copy.
 func (r *replicasRun) expire() {
-	if r.has(retention) && r.w.Chance(1, 12) && r.tryBeginScript("all records expire") {
+	if r.uses(retention) && r.w.Chance(1, 12) && r.tryBeginScript("all records expire") {
 		r.expired = true
 		r.e.Sleep(70 * time.Minute)
 		r.goal("replicated records expired")

@@ -117,7 +117,8 @@ engine, sim/cost, server/declare/flagtext < sim/scenario # the language runs not
 internal/base < sim/model # the reference queue shares only names with the real one
 cluster/node, sim, sim/model, sim/history < sim/check # checkers see the engine through its events and its disk
 server, server/sqs, sim, sim/model < sim/fronts # it translates calls, whichever workload makes them
-sim/quorum, sim/scenario, sim/check, sim/shrink, sim/fronts < sim/workload # production never imports workloads
+engine, sim < sim/plan # a plan is data, and runs nothing
+sim/plan, sim/quorum, sim/scenario, sim/check, sim/shrink, sim/fronts < sim/workload # production never imports workloads
 engine, sim/model, sim/recorder < fuzz/internal/realfs # it runs engines on real files, without workloads
 NONE < sim/faultdisk, internal/testutil/testcluster # they work with any process
 client, sim/history < sim/traffic # it records only what a client is told

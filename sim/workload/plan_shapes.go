@@ -4,15 +4,67 @@ import (
 	"strings"
 	"time"
 
+	"narad/engine"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/plan"
 )
 
-// This file has the options that shape a single node's traffic, and two that slow or fail its disk.
-// Each changes the base plan so that one rare situation becomes common. They add no checks.
+// This file has the features that shape the traffic of an engine alone, and two that slow or fail
+// its disk. Each changes the mixed load so that one rare situation becomes common. They add no
+// checks.
+
+// The shapes.
+const (
+	cancelling    plan.Name = "cancel"
+	pinning       plan.Name = "pinned"
+	sparseTraffic plan.Name = "sparse"
+	smallCaps     plan.Name = "caps"
+	inLockstep    plan.Name = "lockstep"
+	bigPayloads   plan.Name = "big"
+	churning      plan.Name = "churn"
+	crowding      plan.Name = "crowd"
+	parking       plan.Name = "parked"
+	batching      plan.Name = "large batches"
+	swarming      plan.Name = "swarm"
+)
+
+// The troubles of the disk.
+const (
+	slowing      plan.Name = "slowdisk"
+	failingReads plan.Name = "readerror"
+)
+
+func shape(name plan.Name, share int, adjust func(*sim.World, *plan.Plan)) plan.Feature {
+	return plan.Feature{Name: name, Stage: plan.Shape, Share: share, Needs: onMixedEngine, Adjust: adjust}
+}
+
+// diskTrouble returns a feature that sets the machine's only fault plan.
+func diskTrouble(name plan.Name, share int, adjust func(*sim.World, *plan.Plan)) plan.Feature {
+	return plan.Feature{Name: name, Stage: plan.Disk, Share: share, Needs: onMixedEngine, Adjust: adjust}
+}
+
+func init() {
+	// Another task must act while one lingers, which is likeliest if many act at the same instant.
+	together := shape(inLockstep, 6, lockstep)
+	together.ShareWith = when(lingering, 80)
+	changing := shape(churning, 12, churn)
+	changing.Brings = []plan.Name{topicChanges}
+	large, several := shape(batching, 10, largeBatches), shape(swarming, 0, swarm)
+	large.Conflicts = conflicts("a commit must span several frames", compression, smallDispatch)
+	several.Conflicts = large.Conflicts
+
+	features.Register(
+		shape(cancelling, 6, cancelStorm), shape(pinning, 6, pinnedMix),
+		shape(sparseTraffic, 6, sparseStream), shape(smallCaps, 9, capPressure),
+		shape(bigPayloads, 1, bigMessages), shape(crowding, 3, crowd), shape(parking, 0, manyParked),
+		together, changing, large, several,
+		diskTrouble(slowing, 6, slowDisk), diskTrouble(failingReads, 4, readErrors),
+	)
+}
 
 // cancelStorm makes most waits end early, at any instant, while few messages arrive.
-func cancelStorm(w *sim.World, p *plan) {
+func cancelStorm(w *sim.World, p *plan.Plan) {
 	p.Clients.Cancel = 50 + w.Choose(50)
 	p.Consumers = 2 + w.Choose(8)
 	p.Wait = pick(w, 5*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond, 2*time.Second)
@@ -23,7 +75,7 @@ func cancelStorm(w *sim.World, p *plan) {
 }
 
 // pinnedMix mixes pinned and topic-wide consumers.
-func pinnedMix(w *sim.World, p *plan) {
+func pinnedMix(w *sim.World, p *plan.Plan) {
 	p.Clients.Pinned = 40 + w.Choose(50)
 	p.Consumers = 5 + w.Choose(6)
 	p.Think = pick(w, 50*time.Millisecond, 200*time.Millisecond)
@@ -33,7 +85,7 @@ func pinnedMix(w *sim.World, p *plan) {
 }
 
 // sparseStream leaves seconds between messages, so that all consumers are parked when one arrives.
-func sparseStream(w *sim.World, p *plan) {
+func sparseStream(w *sim.World, p *plan.Plan) {
 	p.Producers = 1 + w.Choose(2)
 	p.Think = pick(w, 2*time.Second, 5*time.Second)
 	p.Wait = 10 * time.Second
@@ -44,7 +96,7 @@ func sparseStream(w *sim.World, p *plan) {
 
 // capPressure makes MaxInFlight and MaxAckedAhead so small that they withhold messages most of the
 // time.
-func capPressure(w *sim.World, p *plan) {
+func capPressure(w *sim.World, p *plan.Plan) {
 	p.Clients.Hold = 30 + w.Choose(40)
 	p.Clients.Late += 5
 	p.Arm = primedPoint
@@ -56,7 +108,7 @@ func capPressure(w *sim.World, p *plan) {
 }
 
 // slowDisk makes file operations slow, and stalls some for seconds.
-func slowDisk(w *sim.World, p *plan) {
+func slowDisk(w *sim.World, p *plan.Plan) {
 	p.Latency.Sync = sim.Range{
 		Min: time.Millisecond,
 		Max: pick(w, 20*time.Millisecond, 100*time.Millisecond),
@@ -70,12 +122,12 @@ func slowDisk(w *sim.World, p *plan) {
 }
 
 // readErrors injects transient read errors in partition logs.
-func readErrors(w *sim.World, p *plan) {
+func readErrors(w *sim.World, p *plan.Plan) {
 	p.ReadErrors = pick(w, 1000, 10_000, 50_000)
 }
 
 // bigMessages makes batches hit their byte limit before their message limit.
-func bigMessages(w *sim.World, p *plan) {
+func bigMessages(w *sim.World, p *plan.Plan) {
 	p.Size = 1 << 20
 	p.Think = time.Second
 	p.Producers = 2
@@ -88,7 +140,7 @@ func bigMessages(w *sim.World, p *plan) {
 }
 
 // churn deletes, recreates, purges and alters topics under load, and closes unused partitions.
-func churn(w *sim.World, p *plan) {
+func churn(w *sim.World, p *plan.Plan) {
 	p.Churn = pick(w, 3*time.Second, time.Second, 200*time.Millisecond, 20*time.Millisecond)
 	p.IdleAfter = pick(w, 0, 5*time.Second, time.Second)
 	p.Traffic = min(p.Traffic, 20*time.Second)
@@ -103,7 +155,7 @@ func churn(w *sim.World, p *plan) {
 }
 
 // parkedDuringChurn parks most consumers before their topic is deleted or purged.
-func parkedDuringChurn(w *sim.World, p *plan) {
+func parkedDuringChurn(w *sim.World, p *plan.Plan) {
 	p.Churn = pick(w, time.Second, 300*time.Millisecond)
 	p.Consumers = 4 + w.Choose(4)
 	p.Producers = 1
@@ -121,7 +173,7 @@ func parkedDuringChurn(w *sim.World, p *plan) {
 
 // idleConsumers keeps consumers away until their partitions are closed as idle. They return while a
 // partition is closing, and their acks must be as safe as any others.
-func idleConsumers(w *sim.World, p *plan) {
+func idleConsumers(w *sim.World, p *plan.Plan) {
 	p.Churn = 3 * time.Second
 	p.IdleAfter = time.Second
 	p.Consumers = 1 + w.Choose(2)
@@ -147,7 +199,7 @@ func idleConsumers(w *sim.World, p *plan) {
 
 // lingerAtLifecycle usually holds tasks at a point where they can race with the end of an
 // incarnation.
-func lingerAtLifecycle(w *sim.World, p *plan) {
+func lingerAtLifecycle(w *sim.World, p *plan.Plan) {
 	if w.Choose(4) > 0 {
 		p.Policy.Linger = lifecyclePoints[w.Choose(len(lifecyclePoints))]
 		p.Policy.LingerFor = pick(w, 8*time.Millisecond, 60*time.Millisecond, 400*time.Millisecond)
@@ -161,7 +213,7 @@ func lingerAtLifecycle(w *sim.World, p *plan) {
 
 // lockstep makes many events simultaneous, which random timing almost never does: clocks agree,
 // operations take whole milliseconds or no time, and leases are short.
-func lockstep(w *sim.World, p *plan) {
+func lockstep(w *sim.World, p *plan.Plan) {
 	p.Grid = time.Millisecond
 	sync := pick(w, 0, 0, time.Millisecond)
 	p.Latency = sim.Latency{
@@ -179,6 +231,9 @@ func lockstep(w *sim.World, p *plan) {
 	p.Topics = p.Topics[:1]
 	p.Topics[0].Visibility = pick(w, 5*time.Millisecond, 50*time.Millisecond, time.Second)
 	p.Clients.Cancel = pick(w, 0, 20, 60)
+	if p.Has(lingering) && w.Chance(1, 2) {
+		p.Policy.Linger = pumpsPoint // bugs there show up least often
+	}
 	// Let leases expire while the task is held at that point.
 	if p.Policy.Linger == servedPoint {
 		p.Topics[0].Visibility = 5 * time.Millisecond
@@ -192,7 +247,7 @@ func lockstep(w *sim.World, p *plan) {
 // twoWaiters looks for a lost wake-up. It runs two consumers that mostly wait. One of them leaves
 // while the pump is scanning for the other, just as a record arrives. If the remaining consumer
 // misses that record, no later event wakes it, so the checks notice.
-func twoWaiters(w *sim.World, p *plan) {
+func twoWaiters(w *sim.World, p *plan.Plan) {
 	p.Consumers, p.Producers = 2, 1
 	p.Wait = 40 * time.Millisecond
 	p.Pause = 50 * time.Millisecond
@@ -205,13 +260,46 @@ func twoWaiters(w *sim.World, p *plan) {
 }
 
 // manyParked adds ten thousand consumers that wait for messages.
-func manyParked(w *sim.World, p *plan) {
+func manyParked(w *sim.World, p *plan.Plan) {
 	p.Parked = 10_000
 	p.Traffic = 5 * time.Second
 	p.Crashes = 1
 	p.Producers = 1
 	p.Think = time.Second
 	p.Topics = p.Topics[:1]
+}
+
+// swarm combines a random subset of the other shapes.
+func swarm(w *sim.World, p *plan.Plan) {
+	for _, adjust := range []func(*sim.World, *plan.Plan){pinnedMix, capPressure, cancelStorm, churn} {
+		if w.Chance(1, 4) {
+			adjust(w, p)
+		}
+	}
+	pick(w, crowd, largeBatches)(w, p)
+}
+
+// crowd parks enough consumers to make the wait queue grow and shrink.
+func crowd(w *sim.World, p *plan.Plan) {
+	p.Parked = 70 + w.Choose(300)
+	p.Traffic = min(p.Traffic, 10*time.Second)
+}
+
+// largeBatches makes single produces span several WAL files, and single commits several frames.
+// Frames scale with the messages, and reach about the default size with the largest.
+func largeBatches(w *sim.World, p *plan.Plan) {
+	p.Size = pick(w, 3000, 3000, 20_000, 20_000, 400_000)
+	p.Clients.Batch = 80
+	p.Frame = pick(w, p.Size/2, p.Size*5/2)
+	p.Traffic = min(p.Traffic, 15*time.Second)
+	p.Producers = 1
+	p.Think = 300 * time.Millisecond
+	if p.Size > 100_000 { // costly to simulate
+		p.Traffic, p.Think = 5*time.Second, 500*time.Millisecond
+	}
+	p.Crashes = min(p.Crashes, 2) // more would keep the node down for most of the traffic
+	p.Topics = []engine.TopicSpec{p.Topics[0]}
+	p.Topics[0].Partitions = 1 + w.Choose(2)
 }
 
 // isPartitionLog reports whether a path is a file of a partition log.

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testsize"
+	"narad/sim/plan"
 )
 
 // Every profile runs without a violation on a few seeds and reaches its goals.
@@ -27,7 +28,11 @@ func TestProfiles(t *testing.T) {
 	seeds := map[Profile]int{SlowDiskProfile: 20, LockstepProfile: 20, BigProfile: 3, ParkedProfile: 15, GapProfile: 40, RotProfile: 20, WideProfile: 2}
 	quick := []Profile{SparseProfile, CapsProfile, ChurnProfile}
 	slow := []Profile{BigProfile, ParkedProfile, WideProfile}
-	for _, profile := range optionProfiles {
+	for _, row := range profileTable {
+		profile := row.name
+		if profile != ClusterProfile && profile != WideProfile && !isShapeOrTrouble(row.With) {
+			continue // it has a test of its own
+		}
 		t.Run(string(profile), func(t *testing.T) {
 			n := 10
 			if seeds[profile] > 0 {
@@ -47,6 +52,12 @@ func TestProfiles(t *testing.T) {
 			requireGoals(t, profile, ran, anyPlan, reaches[profile]...)
 		})
 	}
+}
+
+func isShapeOrTrouble(names plan.Set) bool {
+	return slices.ContainsFunc(features.Features(), func(f plan.Feature) bool {
+		return names.Has(f.Name) && (f.Stage == plan.Shape || f.Stage == plan.Disk)
+	})
 }
 
 // S-11, S-23: the wide seeds of the default profile tear a window and fill a slot.
