@@ -24,8 +24,8 @@ type Summary struct {
 	Instant time.Time
 	// Lacks names what the cluster had and the backup has not.
 	Lacks []string
-	// Spared names the older backups of a series that may have the only copy of something, each with
-	// the reason.
+	// Spared names the older backups of a series that may have the only copy of something, each
+	// with the reason.
 	Spared []string
 }
 
