@@ -18,7 +18,8 @@ type Catalog struct {
 	byName   map[Name]*Feature
 }
 
-// Register adds features. It panics if a name is taken, or if a feature lacks its stage or a reason.
+// Register adds features. It panics if a name is taken, or if a feature lacks its stage or a
+// reason.
 func (c *Catalog) Register(features ...Feature) {
 	if c.byName == nil {
 		c.byName = map[Name]*Feature{}
@@ -31,7 +32,9 @@ func (c *Catalog) Register(features ...Feature) {
 		}
 		c.byName[f.Name], c.features = &f, append(c.features, &f)
 	}
-	slices.SortStableFunc(c.features, func(a, b *Feature) int { return cmp.Compare(a.Stage, b.Stage) })
+	slices.SortStableFunc(c.features, func(a, b *Feature) int {
+		return cmp.Compare(a.Stage, b.Stage)
+	})
 }
 
 // Features returns all features, in the order in which they are selected.
@@ -61,13 +64,15 @@ func Derive(seed uint64, name string, n int) int {
 // maxAttempts is far more than a profile needs whose features can meet.
 const maxAttempts = 10_000
 
-// Select returns the features of a seed, in the catalog's order. Each is decided by the seed and its
-// own name, so a new feature leaves most selections as they are. Select panics if no run can be as
-// the profile demands.
+// Select returns the features of a seed, in the catalog's order. Each is decided by the seed and
+// its own name, so a new feature leaves most selections as they are. Select panics if no run can be
+// as the profile demands.
 func (c *Catalog) Select(seed uint64, p Profile) Set {
 	// An early decision may rule out a feature that is forced or brought. Then start over.
 	for attempt := range maxAttempts {
-		s := c.try(p, func(name string, n int) int { return Derive(seed, name+strconv.Itoa(attempt), n) })
+		s := c.try(p, func(name string, n int) int {
+			return Derive(seed, name+strconv.Itoa(attempt), n)
+		})
 		if !s.Has(p.Without...) && !c.hasConflict(s) && c.unmetNeed(s) == nil {
 			return c.ordered(s)
 		}
@@ -180,7 +185,9 @@ func (c *Catalog) canComplete(s Set) bool {
 		return false
 	}
 	anyOf := c.unmetNeed(s)
-	return anyOf == nil || slices.ContainsFunc(anyOf, func(name Name) bool { return c.canComplete(c.with(s, name)) })
+	return anyOf == nil || slices.ContainsFunc(anyOf, func(name Name) bool {
+		return c.canComplete(c.with(s, name))
+	})
 }
 
 // IsOptional reports whether a run that has s can do without one of its features, and without those
@@ -203,8 +210,8 @@ func (c *Catalog) Without(s Set, names ...Name) Set {
 	return s
 }
 
-// Draw returns the plan of a run with some features, which must come from [Catalog.Select]. The world
-// must have been created with the policy.
+// Draw returns the plan of a run with some features, which must come from [Catalog.Select]. The
+// world must have been created with the policy.
 func (c *Catalog) Draw(w *sim.World, features Set, policy sim.Policy) Plan {
 	p := Default()
 	p.Features, p.Policy = slices.Clone(features), policy

@@ -50,9 +50,9 @@ func (s Stage) isExclusive() bool { return s.isRequired() || s == Disk || s == S
 type Feature struct {
 	Name  Name
 	Stage Stage
-	// Share is the percentage of the runs that get the feature, among those that can have it. With 0,
-	// only a profile or another feature brings it. In a stage that every run needs, and wherever the
-	// shares of rivals exceed 100, they are weights.
+	// Share is the percentage of the runs that get the feature, among those that can have it. With
+	// 0, only a profile or another feature brings it. In a stage that every run needs, and wherever
+	// the shares of rivals exceed 100, they are weights.
 	Share int
 	// ShareWith replaces Share in some runs. The first entry that applies counts.
 	ShareWith []Share

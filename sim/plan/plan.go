@@ -1,8 +1,8 @@
 // Package plan decides what a simulated run does, before it begins.
 //
 // A [Plan] starts from the server's defaults, and each of the run's features then adjusts it. A
-// [Catalog] has the features, and selects them for a seed. It is the only source of random plans, so
-// any two features meet in some run, unless they have declared why they cannot.
+// [Catalog] has the features, and selects them for a seed. It is the only source of random plans,
+// so any two features meet in some run, unless they have declared why they cannot.
 //
 // The package runs nothing. The features are defined in package workload, beside the code that
 // plays them. It is not a stable API.

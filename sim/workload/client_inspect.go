@@ -17,8 +17,11 @@ import (
 const inspecting plan.Name = "statistics"
 
 func init() {
-	features.Register(plan.Feature{Name: inspecting, Stage: plan.Operators, Share: 25, Needs: onMixedEngine})
-	registerLocalLoop("inspector", func(p *plan.Plan) bool { return p.Has(inspecting) }, (*node).inspectLoop)
+	features.Register(plan.Feature{
+		Name: inspecting, Stage: plan.Operators, Share: 25, Needs: onMixedEngine,
+	})
+	registerLocalLoop("inspector",
+		func(p *plan.Plan) bool { return p.Has(inspecting) }, (*node).inspectLoop)
 }
 
 // inspectLoop lists the topics and reads their statistics until the traffic ends, as a dashboard or

@@ -22,7 +22,9 @@ import (
 const misusing plan.Name = "invalid requests"
 
 func init() {
-	features.Register(plan.Feature{Name: misusing, Stage: plan.Operators, Share: 12, Needs: onMixedEngine})
+	features.Register(plan.Feature{
+		Name: misusing, Stage: plan.Operators, Share: 12, Needs: onMixedEngine,
+	})
 	registerLocalLoop("careless client",
 		func(p *plan.Plan) bool { return p.Has(misusing) }, (*node).misuseLoop)
 }

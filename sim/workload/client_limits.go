@@ -26,9 +26,12 @@ func init() {
 		},
 		plan.Feature{
 			Name: limitingSize, Stage: plan.Operators, Share: 50,
-			Needs:     needs(plan.Needing("it is one of the limits", throttling)),
-			Conflicts: conflicts("the history does not count scheduled messages towards a size", scheduling),
-			Adjust:    func(_ *sim.World, p *plan.Plan) { p.Topics[0].MaxSizeBytes = unreachedSize },
+			Needs: needs(plan.Needing("it is one of the limits", throttling)),
+			Conflicts: conflicts("the history does not count scheduled messages towards a size",
+				scheduling),
+			Adjust: func(_ *sim.World, p *plan.Plan) {
+				p.Topics[0].MaxSizeBytes = unreachedSize
+			},
 		},
 	)
 	register(func(r *run) bool { return r.uses(throttling) }, func(r *run) part {

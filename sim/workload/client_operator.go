@@ -33,7 +33,8 @@ func init() {
 	features.Register(
 		plan.Feature{
 			Name: topicChanges, Stage: plan.Surroundings, Share: 12, Needs: needs(needsMixedLoad),
-			ShareWith: slices.Concat(when(threeNodes, 33), when(failingDisk, 35), when(stuckPartitions, 40)),
+			ShareWith: slices.Concat(when(threeNodes, 33),
+				when(failingDisk, 35), when(stuckPartitions, 40)),
 			Adjust: func(w *sim.World, p *plan.Plan) {
 				if p.Cluster != nil {
 					p.Churn = p.Traffic / time.Duration(1+w.Choose(5))
@@ -44,8 +45,10 @@ func init() {
 		},
 		plan.Feature{
 			Name: mounting, Stage: plan.Faults, Share: 50,
-			Needs:     needs(needsEngineAlone, plan.Needing("only a deletion notices it", topicChanges)),
-			Conflicts: conflicts("no checker expects a lookup error during a deletion", sharingFiles),
+			Needs: needs(needsEngineAlone, plan.Needing("only a deletion notices it",
+				topicChanges)),
+			Conflicts: conflicts("no checker expects a lookup error during a deletion",
+				sharingFiles),
 		},
 	)
 	register(func(r *run) bool { return isSingle(r) && r.plan.Churn > 0 }, func(r *run) part {

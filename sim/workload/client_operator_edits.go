@@ -22,13 +22,15 @@ const (
 
 func init() {
 	notMixed := plan.Excluding("they have the feature \"topic changes\" instead", mixedLoad, wideLoad)
-	notSteady := plan.Excluding("its deadlines hold only while its topics stay as they are", steadyLoad)
+	notSteady := plan.Excluding("its deadlines hold only while its topics stay as they are",
+		steadyLoad)
 	features.Register(
 		plan.Feature{
 			Name: purges, Stage: plan.Surroundings, Share: 33,
 			ShareWith: append(when(restoring, 50), when(handingOn, 12)...),
 			Conflicts: []plan.Conflict{
-				notMixed, notSteady, plan.Excluding("they purge topics themselves", durableLeases, namedActions),
+				notMixed, notSteady,
+				plan.Excluding("they purge topics themselves", durableLeases, namedActions),
 			},
 		},
 		plan.Feature{
@@ -36,7 +38,8 @@ func init() {
 			Conflicts: []plan.Conflict{
 				notMixed, notSteady, plan.Excluding("an ordered topic cannot grow", orderedTopics),
 				plan.Excluding("its two topics must have the same partitions", durableLeases),
-				plan.Excluding("it repeats IDs, which a new partition would not recognize", namedActions),
+				plan.Excluding("it repeats IDs, which a new partition would not recognize",
+					namedActions),
 			},
 		},
 		plan.Feature{

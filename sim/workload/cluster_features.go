@@ -25,13 +25,16 @@ func init() {
 			Name: clockSkew, Stage: plan.Surroundings, Share: 33, Needs: needs(needsPeers),
 			Conflicts: conflicts("they set the clocks apart themselves", services...),
 		},
-		plan.Feature{Name: spaceFloor, Stage: plan.Surroundings, Share: 17, Needs: needs(needsMember)},
+		plan.Feature{
+			Name: spaceFloor, Stage: plan.Surroundings, Share: 17, Needs: needs(needsMember),
+		},
 		plan.Feature{
 			Name: bursts, Stage: plan.Topics, Share: 25, Needs: needs(needsPeers, needsMixedLoad),
 			ShareWith: when(remoteChild, 62), // which splits its requests only if it has a backlog
 		},
 		plan.Feature{
-			Name: large, Stage: plan.Surroundings, Share: 8, Needs: needs(needsPeers, needsOrdinaryLoad),
+			Name: large, Stage: plan.Surroundings, Share: 8,
+			Needs:  needs(needsPeers, needsOrdinaryLoad),
 			Adjust: func(_ *sim.World, p *plan.Plan) { p.Size, p.Cluster.MoveRate = 40_000, 0 },
 		},
 		plan.Feature{

@@ -20,7 +20,8 @@ const dashboard plan.Name = "dashboard"
 
 func init() {
 	features.Register(plan.Feature{
-		Name: dashboard, Stage: plan.Surroundings, Share: 50, Needs: needs(needsPeers, needsMixedLoad),
+		Name: dashboard, Stage: plan.Surroundings, Share: 50,
+		Needs: needs(needsPeers, needsMixedLoad),
 	})
 	registerInCluster((*run).followed, withDashboard)
 }

@@ -30,7 +30,8 @@ const remoteChild plan.Name = "remote child"
 func init() {
 	features.Register(plan.Feature{
 		Name: remoteChild, Stage: plan.Surroundings, Share: 25,
-		Needs: needs(needsPeers, plan.Needing("only their checks judge it", mixedLoad, replicatedLoad)),
+		Needs: needs(needsPeers, plan.Needing("only their checks judge it",
+			mixedLoad, replicatedLoad)),
 	})
 	registerInCluster(always, withRemoteChild)
 }

@@ -32,14 +32,16 @@ func init() {
 	every.Brings = []plan.Name{topicChanges}
 	features.Register(
 		some, every, diskTrouble(sharingFiles, 9, fewFiles),
-		// The pages that a failed sync has left in the cache then vanish in the middle of a recovery.
+		// The pages that a failed sync has left in the cache then vanish in the middle of a
+		// recovery.
 		plan.Feature{
 			Name: "frequent page eviction", Stage: plan.Faults, Share: 50,
 			Needs:  needs(plan.Needing("it is aimed at failed syncs", failingDisk, everyFault)),
 			Adjust: func(_ *sim.World, p *plan.Plan) { p.Evict = 250_000 },
 		},
 	)
-	registerLocalLoop("faults", func(p *plan.Plan) bool { return p.FaultGap > 0 }, (*node).faultWindows)
+	registerLocalLoop("faults",
+		func(p *plan.Plan) bool { return p.FaultGap > 0 }, (*node).faultWindows)
 	registerLocalLoop("lookup errors",
 		func(p *plan.Plan) bool { return p.LookupErrors }, (*node).lookupErrors)
 }

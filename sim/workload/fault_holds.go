@@ -17,7 +17,8 @@ import (
 func init() {
 	features.Register(plan.Feature{
 		Name: "holds", Stage: plan.Faults, Share: 33, Adjust: drawHolds,
-		Needs: needs(plan.Needing("only their checks lift their deadlines for a hold", mixedLoad, wideLoad)),
+		Needs: needs(plan.Needing("only their checks lift their deadlines for a hold",
+			mixedLoad, wideLoad)),
 	})
 }
 

@@ -19,7 +19,8 @@ const spoiledIndex plan.Name = "spoiled indexes"
 func init() {
 	features.Register(plan.Feature{
 		Name: spoiledIndex, Stage: plan.Sizes, Share: 67,
-		Needs: needs(plan.Needing("only then is a short log long enough for a saved index", tightLimits)),
+		Needs: needs(plan.Needing("only then is a short log long enough for a saved index",
+			tightLimits)),
 	})
 }
 

@@ -24,8 +24,10 @@ func init() {
 	features.Register(plan.Feature{
 		Name: lastingFaults, Stage: plan.Faults, Share: 30, Adjust: prolongFaults,
 		Needs: needs(
-			plan.Needing("it takes the place of other disk faults", failingDisk, everyFault, oneMember, threeNodes),
-			plan.Needing("it is aimed at deletions and purges", engineAlone, topicChanges, durableLeases),
+			plan.Needing("it takes the place of other disk faults",
+				failingDisk, everyFault, oneMember, threeNodes),
+			plan.Needing("it is aimed at deletions and purges",
+				engineAlone, topicChanges, durableLeases),
 		),
 	})
 }

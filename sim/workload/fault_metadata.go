@@ -16,9 +16,9 @@ import (
 // with an uncertain outcome may or may not take effect, but the history of each topic name must
 // stay linearizable.
 
-// failingMetadata is churn on a replicated metastore. Sometimes there is no leader, or the leader is
-// lost during a change. The change then commits immediately, later or never, and the node's replica
-// lags.
+// failingMetadata is churn on a replicated metastore. Sometimes there is no leader, or the leader
+// is lost during a change. The change then commits immediately, later or never, and the node's
+// replica lags.
 const failingMetadata plan.Name = "metadata faults"
 
 func init() {

@@ -20,7 +20,8 @@ const interrupting plan.Name = "interrupted syncs"
 func init() {
 	features.Register(plan.Feature{
 		Name: interrupting, Stage: plan.Faults, Share: 20, Needs: onMixedEngine,
-		Conflicts: conflicts("a reroute needs a process that lives for seconds", stuckPartitions, outageWithIDs),
+		Conflicts: conflicts("a reroute needs a process that lives for seconds",
+			stuckPartitions, outageWithIDs),
 	})
 	registerLocalLoop("nemesis", everyPlan, (*node).nemesis)
 	registerLocalLoop("interrupter",

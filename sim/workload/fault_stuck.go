@@ -25,11 +25,13 @@ const (
 func init() {
 	features.Register(diskTrouble(stuckPartitions, 7, stuck), plan.Feature{
 		Name: outageWithIDs, Stage: plan.Operators, Share: 33, Adjust: outlastOutage,
-		Needs: append(needs(plan.Needing("only a tracked topic has a dedup log", tracking)), onMixedEngine...),
+		Needs: append(needs(plan.Needing("only a tracked topic has a dedup log",
+			tracking)), onMixedEngine...),
 		Conflicts: []plan.Conflict{
 			{Stages: []plan.Stage{plan.Disk}, Reason: "a machine has one fault plan"},
 			plan.Excluding("the partition must be there when it recovers", topicChanges),
-			plan.Excluding("their traffic is too short, or too sparse", inLockstep, bigPayloads, crowding,
+			plan.Excluding("their traffic is too short, or too sparse",
+				inLockstep, bigPayloads, crowding,
 				parking, swarming, batching, hoursOfRetention, retentionGaps),
 		},
 	})

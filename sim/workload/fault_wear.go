@@ -25,7 +25,8 @@ const wearing plan.Name = "damage at rest"
 func init() {
 	features.Register(plan.Feature{
 		Name: wearing, Stage: plan.Faults, Share: 17, Needs: onMixedEngine,
-		Conflicts: conflicts("on such a disk no byte is certain to be redundant", lyingDisk, rotting, garbageSectors),
+		Conflicts: conflicts("on such a disk no byte is certain to be redundant",
+			lyingDisk, rotting, garbageSectors),
 	})
 }
 

@@ -37,9 +37,10 @@ func init() {
 // Needs that many features have.
 var (
 	needsEngineAlone = plan.Needing("it drives an engine directly", engineAlone)
-	needsMember      = plan.Needing("it needs the cluster layer", oneMember, threeNodes, threeReplicas)
-	needsPeers       = plan.Needing("it needs several nodes", threeNodes, threeReplicas)
-	needsMixedLoad   = plan.Needing("only the mixed load's checks follow each partition", mixedLoad)
+	needsMember      = plan.Needing("it needs the cluster layer",
+		oneMember, threeNodes, threeReplicas)
+	needsPeers     = plan.Needing("it needs several nodes", threeNodes, threeReplicas)
+	needsMixedLoad = plan.Needing("only the mixed load's checks follow each partition", mixedLoad)
 
 	// onMixedEngine is for the features that change the mixed load of an engine alone.
 	onMixedEngine = []plan.Need{needsEngineAlone, needsMixedLoad}

@@ -20,7 +20,8 @@ const topicOwner = "owner"
 func init() {
 	features.Register(plan.Feature{
 		Name: "attributes and tags", Stage: plan.Topics, Share: 33, Adjust: annotateTopics,
-		Needs: needs(needsMixedLoad, plan.Needing("only a tracked topic stores attributes", tracking)),
+		Needs: needs(needsMixedLoad, plan.Needing("only a tracked topic stores attributes",
+			tracking)),
 	})
 }
 

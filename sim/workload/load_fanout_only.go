@@ -25,8 +25,9 @@ import (
 func init() {
 	features.Register(service(handingOn, 6, drawFanoutOnly, tracking), plan.Feature{
 		Name: outlastingRetention, Stage: plan.Surroundings, Share: 45, ShareWith: when(threeNodes, 12),
-		Needs:     needs(plan.Needing("it is a step of that workload", handingOn)),
-		Conflicts: conflicts("the heartbeats of their groups make an hour too expensive", threeReplicas),
+		Needs: needs(plan.Needing("it is a step of that workload", handingOn)),
+		Conflicts: conflicts("the heartbeats of their groups make an hour too expensive",
+			threeReplicas),
 	})
 	registerInCluster(using(handingOn), withFanoutOnly)
 }

@@ -9,8 +9,8 @@ import (
 	"narad/sim/plan"
 )
 
-// This file has the workload of most runs: producers and consumers of every kind, on topics with one
-// copy. Each node's checker follows its partitions, and so judges each step of the engine.
+// This file has the workload of most runs: producers and consumers of every kind, on topics with
+// one copy. Each node's checker follows its partitions, and so judges each step of the engine.
 
 const (
 	mixedLoad plan.Name = "mixed load"

@@ -26,8 +26,10 @@ func init() {
 		},
 		plan.Feature{
 			Name: earlyExpiry, Stage: plan.Surroundings, Share: 25,
-			Needs:     needs(plan.Needing("only that workload ends the retention before the drain", ordering)),
-			Conflicts: conflicts("the engine refuses to edit a topic with so short a retention", pausing, throttling),
+			Needs: needs(plan.Needing("only that workload ends the retention before the drain",
+				ordering)),
+			Conflicts: conflicts("the engine refuses to edit a topic with so short a retention",
+				pausing, throttling),
 			Adjust: func(w *sim.World, p *plan.Plan) {
 				p.Retention = pick(w, 2*time.Second, 6*time.Second)
 				p.Clients.Once = true // the topic could not recognize the retry of an expired message
@@ -43,8 +45,8 @@ func init() {
 }
 
 const (
-	// ordering is the workload with concurrent producers and workers on an ordered topic. Jobs fail,
-	// are abandoned and become dead letters.
+	// ordering is the workload with concurrent producers and workers on an ordered topic. Jobs
+	// fail, are abandoned and become dead letters.
 	ordering   plan.Name = "ordered keys"
 	successors plan.Name = "several messages of a key per response"
 	// earlyExpiry is a retention that is shorter than a user can set, so that messages expire amid

@@ -25,12 +25,16 @@ func init() {
 	features.Register(shape(hoursOfRetention, 1, shortRetention), gaps)
 	registerLocalLoop("idle watch",
 		func(p *plan.Plan) bool { return p.IdleAfter > 0 && p.Retention > 0 }, (*node).watchIdle)
-	registerLocalLoop("burst", func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).burstLoop)
+	registerLocalLoop("burst",
+		func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).burstLoop)
 	registerLocalLoop("ages", func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).watchAges)
 	registerLocalLoop("tuner", func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).tuneLoop)
-	registerLocalLoop("reader", func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).readLoop)
-	registerLocalLoop("gaps", func(p *plan.Plan) bool { return p.Has(retentionGaps) }, (*node).gapLoop)
-	registerLocalLoop("wall clock", func(p *plan.Plan) bool { return p.WallJumps }, (*node).clockLoop)
+	registerLocalLoop("reader",
+		func(p *plan.Plan) bool { return p.Retention > 0 }, (*node).readLoop)
+	registerLocalLoop("gaps",
+		func(p *plan.Plan) bool { return p.Has(retentionGaps) }, (*node).gapLoop)
+	registerLocalLoop("wall clock",
+		func(p *plan.Plan) bool { return p.WallJumps }, (*node).clockLoop)
 }
 
 // shortRetention runs hours of sparse traffic with a one-hour retention. Consumers stay away until

@@ -27,19 +27,23 @@ func init() {
 		durableLeases, ordering, namedActions, scheduling, handingOn)
 	features.Register(
 		plan.Feature{
-			Name: orderedTopics, Stage: plan.Topics, Share: 28, Needs: needs(needsTracking, needsAnyKind),
+			Name: orderedTopics, Stage: plan.Topics, Share: 28,
+			Needs:     needs(needsTracking, needsAnyKind),
 			Conflicts: conflicts("its receipts are those of a standard queue", durableLeases),
 		},
 		plan.Feature{
-			Name: durableTopics, Stage: plan.Topics, Share: 33, Needs: needs(needsTracking, needsAnyKind),
+			Name: durableTopics, Stage: plan.Topics, Share: 33,
+			Needs:     needs(needsTracking, needsAnyKind),
 			Conflicts: conflicts("an ordered topic has them anyway", orderedTopics),
 		},
 	)
 }
 
-// service returns the feature of such a workload. Its adjust function starts from light traffic, and
-// draws the topics and the faults.
-func service(name plan.Name, share int, adjust func(*sim.World, *plan.Plan), brings ...plan.Name) plan.Feature {
+// service returns the feature of such a workload. Its adjust function starts from light traffic,
+// and draws the topics and the faults.
+func service(
+	name plan.Name, share int, adjust func(*sim.World, *plan.Plan), brings ...plan.Name,
+) plan.Feature {
 	return plan.Feature{
 		Name: name, Stage: plan.Workload, Share: share, Needs: needs(needsMember), Brings: brings,
 		Adjust: func(w *sim.World, p *plan.Plan) {
@@ -89,7 +93,9 @@ func drawServiceFaults(w *sim.World, p *plan.Plan, skew time.Duration) {
 		c.TailBytes, gap = pick(w, 8<<20, 1<<12), 15*time.Second
 	}
 	p.Crashes = max(1, int(p.Traffic/gap))
-	c.Strikes = drawStrikes(w, slices.DeleteFunc(FaultNames(), func(name string) bool { return excludes(p, name) }))
+	c.Strikes = drawStrikes(w, slices.DeleteFunc(FaultNames(), func(name string) bool {
+		return excludes(p, name)
+	}))
 	provideSpaceFloor(p)
 	// Most of the code under test saves, recovers or hands over state, so every run gets the faults
 	// that exercise it.

@@ -26,11 +26,15 @@ func init() {
 	load.Conflicts = conflicts("its deadlines do not allow for opening a partition", idleEviction)
 	needsLoad := plan.Needing("it is a step of that workload", steadyLoad)
 	features.Register(load,
-		plan.Feature{Name: slowestClock, Stage: plan.Surroundings, Share: 50, Needs: needs(needsLoad, needsPeers)},
+		plan.Feature{
+			Name: slowestClock, Stage: plan.Surroundings, Share: 50, Needs: needs(needsLoad, needsPeers),
+		},
 		plan.Feature{
 			Name: steadyRetention, Stage: plan.Surroundings, Share: 25,
-			Needs:     needs(needsLoad, plan.Needing("heartbeats would make an hour too expensive", oneMember)),
-			Conflicts: conflicts("nothing would be left for the retention", deletingAcked, likeChild),
+			Needs: needs(needsLoad, plan.Needing("heartbeats would make an hour too expensive",
+				oneMember)),
+			Conflicts: conflicts("nothing would be left for the retention",
+				deletingAcked, likeChild),
 		},
 	)
 	registerInCluster(using(steadyLoad), withSteadyLoad)
@@ -41,7 +45,8 @@ const (
 	steadyLoad plan.Name = "steady load"
 	// slowestClock has the node whose clock is furthest behind take the partitions over.
 	slowestClock plan.Name = "a slow clock takes over"
-	// steadyRetention has the retention free the space. Without it, the topics delete acked messages.
+	// steadyRetention has the retention free the space. Without it, the topics delete acked
+	// messages.
 	steadyRetention plan.Name = "a steady load for a retention"
 )
 

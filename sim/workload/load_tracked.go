@@ -32,7 +32,8 @@ func init() {
 	features.Register(plan.Feature{
 		Name: tracking, Stage: plan.Kind, Share: 70,
 		ShareWith: append(when(mixedLoad, 33), when(restoring, 33)...),
-		Conflicts: conflicts("a tracked topic keeps its acks in its ledger, and not in a slot", wideLoad),
+		Conflicts: conflicts("a tracked topic keeps its acks in its ledger, and not in a slot",
+			wideLoad),
 		Adjust: func(w *sim.World, p *plan.Plan) {
 			if p.Has(mixedLoad) {
 				track(w, p)

@@ -18,7 +18,8 @@ const wideLoad plan.Name = "wide"
 
 func init() {
 	features.Register(plan.Feature{
-		Name: wideLoad, Stage: plan.Workload, Share: 4, Needs: needs(needsEngineAlone), Adjust: widen,
+		Name: wideLoad, Stage: plan.Workload, Share: 4,
+		Needs: needs(needsEngineAlone), Adjust: widen,
 	})
 	registerLocalLoop("wide", func(p *plan.Plan) bool { return p.Wide > 0 }, (*node).wideLoop)
 	registerLocalLoop("tears", func(p *plan.Plan) bool { return p.Wide > 0 }, (*node).tearLoop)

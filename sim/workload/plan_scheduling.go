@@ -22,7 +22,8 @@ const (
 var delayingTasks = []plan.Name{starvation, shortDelays, lingering}
 
 func init() {
-	sparesDeadlines := plan.Excluding("their checks hold deliveries to deadlines", steadyLoad, scheduling)
+	sparesDeadlines := plan.Excluding("their checks hold deliveries to deadlines",
+		steadyLoad, scheduling)
 	sparesLeaders := plan.Conflict{
 		With: services, If: threeReplicas,
 		Reason: "it could depose a leader at any time, and the waivers for that would leave nothing to check",

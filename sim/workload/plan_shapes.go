@@ -36,12 +36,16 @@ const (
 )
 
 func shape(name plan.Name, share int, adjust func(*sim.World, *plan.Plan)) plan.Feature {
-	return plan.Feature{Name: name, Stage: plan.Shape, Share: share, Needs: onMixedEngine, Adjust: adjust}
+	return plan.Feature{
+		Name: name, Stage: plan.Shape, Share: share, Needs: onMixedEngine, Adjust: adjust,
+	}
 }
 
 // diskTrouble returns a feature that sets the machine's only fault plan.
 func diskTrouble(name plan.Name, share int, adjust func(*sim.World, *plan.Plan)) plan.Feature {
-	return plan.Feature{Name: name, Stage: plan.Disk, Share: share, Needs: onMixedEngine, Adjust: adjust}
+	return plan.Feature{
+		Name: name, Stage: plan.Disk, Share: share, Needs: onMixedEngine, Adjust: adjust,
+	}
 }
 
 func init() {

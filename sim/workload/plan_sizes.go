@@ -39,7 +39,9 @@ func init() {
 		Name: tightLimits, Stage: plan.Limits, Share: 33, Adjust: tightenLimits,
 		Conflicts: []plan.Conflict{
 			plan.Excluding("its slot must have the real size", wideLoad),
-			{With: []plan.Name{handingOn}, If: orderedTopics, Reason: "a few stranded messages would fill its lookahead"},
+			{
+				With: []plan.Name{handingOn}, If: orderedTopics, Reason: "a few stranded messages would fill its lookahead",
+			},
 		},
 	})
 

@@ -35,8 +35,9 @@ func Playing(r *scenario.Run) Options { return Options{Seed: r.Seed, play: r} }
 func scenarioPlan(s *scenario.Scenario) plan.Plan {
 	p := plan.Default()
 	p.Machines, p.Latency, p.FromFile = s.Nodes, steadyLatency(), true
-	p.Interval, p.Tick, p.IdleAfter = s.Storage.CommitInterval, s.Storage.TickInterval, s.Storage.IdleAfter
-	p.Segment, p.WALSegment, p.Frame = s.Storage.SegmentBytes, s.Storage.WALSegmentBytes, s.Storage.FrameBytes
+	p.Interval, p.Tick = s.Storage.CommitInterval, s.Storage.TickInterval
+	p.Segment, p.WALSegment = s.Storage.SegmentBytes, s.Storage.WALSegmentBytes
+	p.Frame, p.IdleAfter = s.Storage.FrameBytes, s.Storage.IdleAfter
 	p.Preallocate, p.ScrubInterval = s.Storage.Preallocate, s.Storage.ScrubInterval
 	if s.Disk != nil { // a volume adds the rest; see volume.syncTime
 		p.Latency.Sync = sim.Range{Max: s.Disk.Latency / 10}

@@ -57,17 +57,23 @@ func init() {
 			Name: replicatedLoad, Stage: plan.Workload, Share: 70, Adjust: withReplicas,
 			Needs: needs(plan.Needing("its scripts act on Raft groups", threeReplicas)),
 		},
-		plan.Feature{Name: mixedTopics, Stage: plan.Surroundings, Share: 40, Needs: needs(needsJudge)},
+		plan.Feature{
+			Name: mixedTopics, Stage: plan.Surroundings, Share: 40, Needs: needs(needsJudge),
+		},
 		plan.Feature{
 			Name: delays, Stage: plan.Topics, Share: 50, Needs: ofTracked,
-			Adjust: func(_ *sim.World, p *plan.Plan) { p.Tracked.Delayed, p.Tracked.Horizon = 50, 20*time.Second },
+			Adjust: func(_ *sim.World, p *plan.Plan) {
+				p.Tracked.Delayed, p.Tracked.Horizon = 50, 20*time.Second
+			},
 		},
 		plan.Feature{
 			Name: idempotence, Stage: plan.Topics, Share: 50, Needs: ofTracked,
 			Conflicts: conflicts("deduplication compares the wall clocks of two nodes", clockSkew),
 			Adjust:    func(_ *sim.World, p *plan.Plan) { p.Tracked.Named = 66 },
 		},
-		plan.Feature{Name: deadLetters, Stage: plan.Topics, Share: 50, Needs: ofTracked, Adjust: addDeadLetterTopic},
+		plan.Feature{
+			Name: deadLetters, Stage: plan.Topics, Share: 50, Needs: ofTracked, Adjust: addDeadLetterTopic,
+		},
 		plan.Feature{
 			Name: redrives, Stage: plan.Operators, Share: 50,
 			Needs: needs(needsLoad, plan.Needing("it needs something to redrive", deadLetters)),

@@ -31,9 +31,9 @@ import (
 // Only the messages that no remaining volume has may be lost. All others must be delivered, or be
 // reported as quarantined, and every partition must work again afterwards (AVL-16).
 
-// restoring is the workload with the clients and the strikes of the mixed load, whose operator takes
-// snapshots and follows docs/operations/recovery.md. The nodes' checkers assume that no disk goes
-// back in time, so it has the judge of replicatedLoad.
+// restoring is the workload with the clients and the strikes of the mixed load, whose operator
+// takes snapshots and follows docs/operations/recovery.md. The nodes' checkers assume that no disk
+// goes back in time, so it has the judge of replicatedLoad.
 const restoring plan.Name = "restores"
 
 // The features that only that workload has.
@@ -66,7 +66,8 @@ func init() {
 		},
 		plan.Feature{
 			Name: rewinds, Stage: plan.Faults, Share: 50, Needs: needsLoad,
-			Conflicts: conflicts("replicated topics do not promise to survive a rewind", threeReplicas),
+			Conflicts: conflicts("replicated topics do not promise to survive a rewind",
+				threeReplicas),
 		},
 	)
 	registerInCluster(using(restoring), withBackups)
