@@ -22,10 +22,15 @@ import (
 	"narad/sim/workload"
 )
 
-// plainSeed returns the first seed that draws no special feature or fault, and acks some messages.
+// plainLoad matches the plan of a mixed load without tracked topics, topic changes or a failing
+// disk.
+var plainLoad = regexp.MustCompile(
+	`"mixed load".* Churn:0s .* ReadErrors:0 FaultGap:0s .* Rot:0s .* Stuck:0s .* Lies:0}$`)
+
+// plainSeed returns the first seed that has such a plan, and acks some messages.
 func plainSeed(t *testing.T) uint64 {
 	for seed := range uint64(1000) {
-		if !strings.Contains(workload.Run(workload.Options{Seed: seed, MaxSteps: 1}).Plan, " mix=[] ") {
+		if !plainLoad.MatchString(workload.PlanOf(workload.Options{Seed: seed})) {
 			continue
 		}
 		if workload.Run(workload.Options{Seed: seed}).Acked >= 40 {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"html"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -25,7 +26,15 @@ func ackedMessage(t *testing.T, profile workload.Profile) (r *Recording, message
 		Operations: 100, Traffic: 3 * time.Second, Producers: 1, Consumers: 1, Topics: 2,
 		Partitions: 1, Size: 10, FaultsBelow: 1, ScriptsBelow: 1,
 	}}
-	o.Choices = []uint32{} // the plainest plan, whatever a seed would draw
+	for !regexp.MustCompile(`"(mixed|replicated) load"`).MatchString(workload.PlanOf(o)) {
+		o.Seed++
+	}
+	o.Choices, o.Record = []uint32{}, true // the plainest plan, whatever the seed would draw
+	for _, p := range workload.Run(o).Parts {
+		if strings.HasPrefix(p.Name, workload.FeatureGoal) {
+			o.Limits.Dropped = append(o.Limits.Dropped, p.Name)
+		}
+	}
 	r = Record(campaign.NewCase(o, workload.Result{}), o)
 	require.NoError(t, r.Result.Err)
 	require.Equal(t, workload.Run(o).Hash, r.Result.Hash, "recording changes nothing")
