@@ -235,13 +235,18 @@ func TestBackupThroughAKill(t *testing.T) { // MSG-09
 	stop := old.load()
 
 	victim, restarted := old.Nodes[1], make(chan error, 1)
-	front := beforeSecondPage(t, old.Nodes[0].URL(), func() {
-		killErr := victim.Kill()
-		go func() { restarted <- cmp.Or(killErr, testcluster.StartAll(victim)) }()
+	const killAt = 2 // of the requests that list the busy topic
+	var lists atomic.Int64
+	front := beforeEachRequest(t, old.Nodes[0].URL(), func(r *http.Request) {
+		if r.URL.Path == "/v1/topics/busy/messages" && lists.Add(1) == killAt {
+			killErr := victim.Kill()
+			go func() { restarted <- cmp.Or(killErr, testcluster.StartAll(victim)) }()
+		}
 	})
 	first, second := filepath.Join(t.TempDir(), "first"), filepath.Join(t.TempDir(), "second")
 	r := asRoot(front, "", "backup "+first)
 	require.Equal(t, exitOK, r.status, r.stderr)
+	require.GreaterOrEqual(t, lists.Load(), int64(killAt), "no node was killed")
 	require.NoError(t, <-restarted)
 	stop()
 	old.Close()

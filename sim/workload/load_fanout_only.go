@@ -194,6 +194,12 @@ func (y *fanoutOnlyRun) restoreOne() {
 // first let it finish all that it can. In the others, it must still have what a paused child lacks.
 func (y *fanoutOnlyRun) conclude() {
 	finishes := y.w.Chance(1, 2)
+	if y.uses(editing) { // which may have changed what the checks below take from the plan
+		patch := engine.TopicPatch{DeleteAcked: &y.plan.Topics[0].DeleteAcked}
+		y.insist("edit "+y.parent, func(b *clusternode.Node) error {
+			return errOf(y.nodeOf(b).alterTopic(b.Engine, y.parent, patch))
+		})
+	}
 	if finishes {
 		y.setFanoutOnly(y.parent, true)
 		y.resumeChildren(y.parent)
