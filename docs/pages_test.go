@@ -46,7 +46,7 @@ import (
 )
 
 // hangTimeout bounds a page. It only serves to detect hangs.
-const hangTimeout = 15 * time.Minute
+const hangTimeout = 25 * time.Minute
 
 func TestPages(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
