@@ -74,7 +74,8 @@ func (o Options) curveSection(w workload, curves []Curve) report.Section {
 			"for %v after a warm-up of %v, starting with empty queues. A round ends after %d slow rates in "+
 			"a row, and counts as slow at all higher ones. p50 and p99 are the time from when a message "+
 			"was due until its delivery. CPU µs (per message) and cores are those of the servers; client µs "+
-			"is that of the client library and the load generator, on the same machine.",
+			"is that of the client library and the load generator, on the same machine. CPU µs includes "+
+			"the work that the servers finish after a step, which raises it at the lowest rates.",
 			o.Duration, o.stepWarmUp(), slowSteps),
 	}
 	return s

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -49,22 +50,9 @@ Debian installs them. It does not touch servers that are already running.`,
 			name := "compare"
 			if o.Sweep {
 				name = "sweep"
-				if !cmd.Flags().Changed("workloads") {
-					o.Workloads = []string{"fleet"}
-				}
-				if !cmd.Flags().Changed("rates") {
-					o.Rates = compare.SweepRates()
-					if a.quick {
-						o.Rates = o.Rates[:3]
-					}
-				}
 			}
-			if a.quick {
-				o.Rounds, o.Duration, o.Queues = 1, compare.MinDuration, min(o.Queues, 4)
-				o.Restart.StoredMiB, o.Restart.GiveUpAfter = 1, 2*compare.MinDuration
-				if !cmd.Flags().Changed("workloads") && o.Nodes == 1 && !o.Sweep {
-					o.Workloads = append(o.Workloads, compare.Restart) // it is small enough now
-				}
+			if err := a.adjustCompare(&o, cmd.Flags().Changed); err != nil {
+				return err
 			}
 			if err := o.Validate(); err != nil {
 				return err
@@ -110,4 +98,42 @@ Debian installs them. It does not touch servers that are already running.`,
 	f.StringArrayVar(&o.Narad, "narad", nil, buildsUsage)
 	f.StringVar(&out, "out", "figures", `directory for the table and the plot; "" writes no files`)
 	return c
+}
+
+// adjustCompare applies --sweep and --quick to the options whose flags are not given.
+func (a *app) adjustCompare(o *compare.Options, given func(flag string) bool) error {
+	if o.Sweep && given("clients") {
+		return errors.New("--clients does not apply to --sweep, which varies the rate; use --rates")
+	}
+	if o.Sweep && !given("workloads") {
+		o.Workloads = []string{"fleet"}
+	}
+	if o.Sweep && !given("rates") {
+		o.Rates = compare.SweepRates()
+		if a.quick {
+			o.Rates = o.Rates[:3]
+		}
+	}
+	if !a.quick {
+		return nil
+	}
+	if !given("rounds") {
+		o.Rounds = 1
+	}
+	if !given("duration") {
+		o.Duration = compare.MinDuration
+	}
+	if !given("queues") {
+		o.Queues = 4
+	}
+	if !given("restart-mib") {
+		o.Restart.StoredMiB = 1
+	}
+	if !given("restart-limit") {
+		o.Restart.GiveUpAfter = 2 * o.Duration
+	}
+	if !given("workloads") && o.Nodes == 1 && !o.Sweep {
+		o.Workloads = append(o.Workloads, compare.Restart) // it is small enough now
+	}
+	return nil
 }

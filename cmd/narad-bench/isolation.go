@@ -38,7 +38,7 @@ func (a *app) isolationCommand() *cobra.Command {
 messages a second, first alone and then under attack. The command fails if one of its requests
 fails, or if its p99 rises fivefold.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if a.quick {
+			if a.quick && !cmd.Flags().Changed("duration") {
 				each = 200 * time.Millisecond
 			}
 			return a.report(cmd.Context(), "isolation", func(dir string) ([]report.Section, error) {

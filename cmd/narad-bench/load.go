@@ -47,8 +47,8 @@ are scheduled at a constant rate, and latency is measured from the scheduled tim
 			if err := s.Validate(); err != nil {
 				return err
 			}
-			if a.quick {
-				s.Duration = min(s.Duration, 300*time.Millisecond)
+			if a.quick && !cmd.Flags().Changed("duration") {
+				s.Duration = 300 * time.Millisecond
 			}
 			return a.report(cmd.Context(), "load", func(dir string) ([]report.Section, error) {
 				if matrix {

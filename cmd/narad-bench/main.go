@@ -107,6 +107,8 @@ func (a *app) root() *cobra.Command {
 	return root
 }
 
+const quickNote = "With --quick, the results only show that the benchmark runs. Do not compare them."
+
 // naradUsage is the help text for --narad.
 const naradUsage = "narad binary for servers; default: the one next to this binary, " +
 	"or a new build"
@@ -177,6 +179,10 @@ func (a *app) report(
 	hasRows := func(s report.Section) bool { return len(s.Table.Rows) > 0 }
 	if !slices.ContainsFunc(r.Sections, hasRows) {
 		return err
+	}
+	if a.quick {
+		last := &r.Sections[len(r.Sections)-1]
+		last.Notes = append(last.Notes, quickNote)
 	}
 	if err := errors.Join(err, a.write(r)); err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/bench/compare"
 	"narad/bench/report"
 	"narad/internal/testutil/testsize"
 	"narad/internal/version"
@@ -49,6 +50,20 @@ func TestOutputs(t *testing.T) {
 	require.Contains(t, string(page), "embedded: full")
 }
 
+// --quick shortens only what no flag has set, and its report says that it means nothing.
+func TestQuick(t *testing.T) {
+	o := compare.Options{Sweep: true, Rounds: 5, Duration: time.Minute}
+	given := func(flag string) bool { return flag == "rounds" }
+	require.NoError(t, (&app{quick: true}).adjustCompare(&o, given))
+	require.Equal(t, 5, o.Rounds)
+	require.Equal(t, compare.MinDuration, o.Duration)
+
+	testsize.Require(t, testsize.Medium)
+	text, err := execute(t, "load", "--embedded", "--quick", "--dir", t.TempDir())
+	require.NoError(t, err)
+	require.Contains(t, text, quickNote)
+}
+
 func TestVersionFlag(t *testing.T) {
 	text, err := execute(t, "--version")
 	require.NoError(t, err)
@@ -59,6 +74,7 @@ func TestRefusals(t *testing.T) {
 	for _, args := range [][]string{
 		{"load", "--mode", "sideways"}, {"load", "--clients", "-1"}, {"load", "--url", "ftp://x"}, {"load", "extra"}, {"all"}, {"nothing"},
 		{"load", "--dir", filepath.Join(t.TempDir(), "missing")},
+		{"compare", "--sweep", "--clients", "4"},
 	} {
 		_, err := execute(t, args...)
 		require.Error(t, err, args)

@@ -35,7 +35,10 @@ opens an idle partition. It takes about three minutes, and needs Linux.`,
 				return errors.New("--pairs must be at least 1")
 			}
 			if a.quick {
-				o.Pairs, o.Load.Duration, o.IdleBytes = 1, 200*time.Millisecond, 16<<20
+				o.Load.Duration, o.IdleBytes = 200*time.Millisecond, 16<<20
+			}
+			if a.quick && !cmd.Flags().Changed("pairs") {
+				o.Pairs = 1
 			}
 			return a.report(cmd.Context(), "scrub", func(dir string) (_ []report.Section, err error) {
 				if o.Narad, err = load.FindServer(narad, dir); err != nil {
