@@ -336,7 +336,8 @@ func (r *run) checkOwners(before, after *metastore.State) {
 	for _, name := range after.TopicNames() {
 		t, _ := after.Topic(name)
 		_, existed := before.Topic(name)
-		if u, _ := before.User(name); !existed && t.Owner == name && len(u.Grants) == 0 {
+		restored := t.BackupMs != 0 // by an administrator, for its former owner
+		if u, _ := before.User(name); !existed && !restored && t.Owner == name && len(u.Grants) == 0 {
 			r.violation("version %d creates the topic %s for a user without the right to", after.Sequence(), name)
 		}
 	}
