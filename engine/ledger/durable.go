@@ -86,12 +86,14 @@ func (l *Ledger) SaveLeases(table *inflight.Table, adoptedAreRemote bool) {
 }
 
 // ForgetSaved removes the leases that SaveLeases added from the stored state, so that their acks
-// need not wait for the journal. The leases themselves stay valid.
+// need not each wait for the journal. The leases themselves stay valid. The removal is a change for
+// [Ledger.TakeLeaseChanged], because a crash before it is durable would restore acked leases.
 func (l *Ledger) ForgetSaved() {
 	for offset := range l.leases { // order-free: touched is sorted before its use
 		if l.isSaved(offset) {
 			delete(l.leases, offset)
 			l.touch(offset)
+			l.leaseChanged = true
 		}
 	}
 }
@@ -132,9 +134,10 @@ func (l *Ledger) noteLeaseChange(offset int64) {
 	}
 }
 
-// TakeLeaseChanged reports whether a durable lease that may be in the journal has ended or has got
-// a new expiry since the last call. Until the next batch is durable, a crash would restore the
-// lease as it was. So the caller must save that batch before it answers the consumer.
+// TakeLeaseChanged reports whether a lease that may be in the journal has ended, has got a new
+// expiry or is no longer to be stored, since the last call. Until the next batch is durable, a
+// crash would restore it as it was. So the caller must save that batch before it answers the
+// consumer.
 func (l *Ledger) TakeLeaseChanged() bool {
 	changed := l.leaseChanged
 	l.leaseChanged = false

@@ -64,12 +64,12 @@ func TestRemoteLeaseOutlastsGracefulStops(t *testing.T) {
 			l.sleep(10 * time.Second)
 			l.mustBoot()
 		}
+		require.NoError(t, l.ack(l.mustConsume("t"))) // only the first call waits for a save
 		l.call(func(e *core) {
 			result := e.BeginApply("t", acked.Handle, private.Action{Op: private.OpAck})
 			require.NoError(t, result.Err)
 			require.False(t, result.Pending())
 		})
-		require.NoError(t, l.ack(l.mustConsume("t")))
 		require.Equal(t, 1, l.consumeAfter(start, time.Minute-100*time.Millisecond).DeliveryCount)
 	})
 }

@@ -105,3 +105,20 @@ func TestAcksGoOnWithoutTheJournal(t *testing.T) {
 		require.Less(t, ackAll(l, ds[10:]), partition.LeaseSyncTimeout)
 	})
 }
+
+// SQS-16, RTY-17: a lease that was stored for a stop must not return once it has been acked.
+func TestAckOfAKeptLeaseOutlastsPowerLoss(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		d := l.offer()
+		l.apply(d, private.Action{Op: private.OpConfirm})
+		l.close()
+		l.mustBoot()
+		require.NoError(t, l.ack(d))
+		l.m.PowerLoss()
+		l.mustBoot()
+		l.sleep(5 * time.Second)
+		require.Zero(t, l.stats().Leases)
+	})
+}
