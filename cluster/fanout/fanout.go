@@ -39,6 +39,8 @@ type Options struct {
 	// Calls must not be serving yet. It is nil in single-node mode.
 	Calls        *rpc.Endpoint
 	Node, Volume string // identify this node in a cluster
+	// MembershipValid reports whether no purge can finish without this node. It must not block.
+	MembershipValid func() bool
 	// CreateTopic creates a child's topic.
 	CreateTopic func(engine.TopicSpec, ...metastore.Guard) (metastore.Topic, error)
 }

@@ -3,6 +3,7 @@ package fanout
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"slices"
 	"sync"
@@ -15,6 +16,12 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/segment"
+)
+
+var (
+	// errPurged refuses a copy until the sender and the inbox both know of a purge (F14).
+	errPurged     = fmt.Errorf("%w: it has just been purged", metastore.ErrNotAttached)
+	errOutOfTouch = fmt.Errorf("%w: the child's node may have missed a purge", metastore.ErrNoLeader)
 )
 
 // inbox stores copies in the child partitions that this node owns.
@@ -47,6 +54,10 @@ func (in *inbox) serve(calls *rpc.Endpoint) {
 // store commits the records that the partition lacks, and counts the others as duplicates. On
 // success, all of them are durable.
 func (in *inbox) store(m *wire.Copy) (wire.Copied, error) {
+	// Copies in a purged incarnation would be discarded with it, behind the parent's cursor (F15).
+	if !in.fanout.opts.MembershipValid() {
+		return wire.Copied{}, errOutOfTouch
+	}
 	// Register before checking the link. A detach then either is seen here or waits for this commit
 	// (F7).
 	done := in.beginCommit()
@@ -55,6 +66,9 @@ func (in *inbox) store(m *wire.Copy) (wire.Copied, error) {
 	at, err := in.addressOf(m.To)
 	if err != nil {
 		return wire.Copied{}, err
+	}
+	if m.ChildID != "" && m.ChildID != at.Incarnation {
+		return wire.Copied{}, errPurged
 	}
 	result, err := in.fanout.engine.CommitHere(routing.Commit{At: at, Records: m.Records})
 	duplicates := result.Had

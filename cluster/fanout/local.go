@@ -31,6 +31,8 @@ type localSink struct {
 	fanout *Fanout
 	name   Cursor
 	source uint32 // identifies this sink in origins
+	// childID is the incarnation of the child that the worker has prepared for (F14).
+	childID base.Incarnation
 	// storedBelow holds, per child partition, the offset below which it has every record. After a
 	// failure, records are therefore resent only to the partitions that failed.
 	storedBelow []base.Offset
@@ -189,6 +191,9 @@ func (s *localSink) sendBucket(k *bucket) {
 	for len(k.records) > 0 {
 		n := recordsPerCall(k.records, s.fanout.env.Limit(copyBytes))
 		m := &wire.Copy{To: s.target(k.partition), Records: k.records[:n]}
+		if s.fanout.store.State().Knows(metastore.LevelCopyToIncarnation) == nil {
+			m.ChildID = s.childID
+		}
 		_, k.err = s.ask(m.To, wire.OpCopy, m, func() (wire.Copied, error) {
 			return s.fanout.inbox.store(m)
 		})

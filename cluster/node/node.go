@@ -44,6 +44,7 @@ func Open(dir string, o Options) (*Node, error) {
 	n.Fanout = fanout.Start(fanout.Options{
 		Settings: o.Fanout, Env: member.Env(), Engine: member.Engine, Calls: member.Calls(),
 		Node: member.ID(), Volume: member.Volume(), CreateTopic: member.CreateTopic,
+		MembershipValid: member.MembershipValid,
 	})
 	n.Remotes.Start(n.Fanout)
 	member.ReportStalledChildren(n.Remotes.Stalled)

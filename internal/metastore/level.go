@@ -33,6 +33,8 @@ const (
 	// LevelOverlap has [Scheduling.Overlap], and the skips and manual runs in [Runs]. Its nodes
 	// list the open runs of a partition.
 	LevelOverlap = LevelFanoutOnly
+	// LevelCopyToIncarnation has no changes. Its nodes take a copy that names its child's ID.
+	LevelCopyToIncarnation = LevelFanoutOnly
 
 	// Level is this binary's feature level.
 	Level = LevelFanoutOnly

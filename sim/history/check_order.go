@@ -139,19 +139,19 @@ func (k *storedCopy) isFirstCopy(p *Call, lost time.Duration) bool {
 }
 
 // mayRepeatPurgedCopy reports whether a purge may have taken an earlier copy of k's message from a
-// child, and the parent may have resumed from an older cursor. It then sends the message again; see
-// "After a fault" in docs/reference/children.md.
+// child, and the parent may have lost its saved cursor. It then sends the message again; see "After
+// a fault" in docs/reference/children.md.
 func (c *checker) mayRepeatPurgedCopy(k *storedCopy, p *Call) bool {
 	from, to := k.message.sent, k.first().End
 	mayHavePurged := func(purge *Call) bool {
 		return from < purge.latestEffect() && purge.Start < to
 	}
-	mayHaveResumed := func(f Fault) bool {
-		keepsCursors := slices.Contains([]FaultKind{Stall, Cut, Pause, Clock}, f.Kind)
-		return !keepsCursors && from <= f.End && f.Start < to
+	mayLoseCursors := func(f Fault) bool {
+		destroys := []FaultKind{Promotion, LoseDisk, Corrupt, CorruptState, Disaster}
+		return slices.Contains(destroys, f.Kind) && from <= f.End && f.Start < to
 	}
 	return p.Topic != k.topic.name && slices.ContainsFunc(k.topic.purges, mayHavePurged) &&
-		slices.ContainsFunc(c.Faults, mayHaveResumed)
+		slices.ContainsFunc(c.Faults, mayLoseCursors)
 }
 
 // lacks says what keeps q's place in its queue from being judged. Its turns are judged regardless.

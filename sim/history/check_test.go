@@ -394,18 +394,19 @@ func TestOrderOfRetriedBatch(t *testing.T) {
 		situation{"", batch("1", "unknown") + "1.5 corrupt lost=a; " + batch("2", "ok") + backwards})
 }
 
-// ORD-11: what a child's purge may have taken comes back out of order only if the parent resumes.
+// ORD-11: what a child's purge may have taken comes back out of order only if a cursor is lost.
 func TestOrderInAPurgedChild(t *testing.T) {
 	parent, child := topicOf(Ordered, 1), topicOf(Ordered, 1)
 	child.Name, child.Parent = "kid", "t"
 	const backwards = "2 produce a key=k; 4 produce b key=k; " +
 		"5 deliver b topic=kid offset=200; 6 ack b topic=kid; 7 deliver a topic=kid"
 	for before, isBroken := range map[string]bool{
-		"4.5 stop":                    true,
-		"3 purge topic=kid":           true,
-		"1 purge topic=kid; 4.5 stop": true,
-		"1 stop; 3 purge topic=kid":   true,
-		"3 purge topic=kid; 4.5 stop": false,
+		"4.5 corrupt-state":                    true,
+		"3 purge topic=kid":                    true,
+		"3 purge topic=kid; 4.5 crash":         true,
+		"1 purge topic=kid; 4.5 corrupt-state": true,
+		"1 corrupt-state; 3 purge topic=kid":   true,
+		"3 purge topic=kid; 4.5 corrupt-state": false,
 	} {
 		h := story(t, 1, []Topic{parent, child}, before+"; "+backwards)
 		for i, call := range h.Calls {

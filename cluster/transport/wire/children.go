@@ -40,6 +40,7 @@ func (m *ChildPartition) fields(c *Codec) {
 type Copy struct {
 	To      ChildPartition
 	Records []segment.Record
+	ChildID base.Incarnation // optional; any other incarnation refuses the records
 }
 
 // Fields implements [Message].
@@ -51,7 +52,11 @@ func (m *Copy) Fields(c *Codec) {
 		Bytes(c, &r.Payload)
 	})
 	c.Check(len(m.Records) > 0)
-	recordFields(c, m.Records)
+	recordFields(c, m.Records, m.ChildID != "")
+	if c.More(m.ChildID != "") {
+		String(c, &m.ChildID)
+		c.Check(m.ChildID != "")
+	}
 }
 
 func copyOrigin(c *Codec, o *record.Origin) {

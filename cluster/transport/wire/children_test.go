@@ -12,6 +12,10 @@ var (
 			{Origin: record.Origin{Log: 1<<63 | 7, Seq: 90}, Key: []byte("k"), Payload: []byte("a")},
 		},
 	})
+	_ = sample("fanout_copy_to_incarnation", &Copy{
+		To: ChildPartition{"audit", "5e1f", 2}, ChildID: "c41d",
+		Records: []segment.Record{{Origin: record.Origin{Log: 7, Seq: 90}, Payload: []byte("a")}},
+	})
 	_ = sample("fanout_count", &CountCopies{ChildPartition{"audit", "5e1f", 2}, record.Origin{Log: 7}, 9})
 	_ = sample("fanout_copied", &Copied{3})
 	_ = sample("fanout_about_parent", &AboutParent{"orders", "5e1f", 40})

@@ -48,15 +48,15 @@ func (m *Commit) Fields(c *Codec) {
 		}
 	})
 	if !m.Find {
-		recordFields(c, m.Records)
+		recordFields(c, m.Records, false)
 	}
 }
 
-// recordFields ends a message with the fields of each record. Records without fields, as in a plain
-// topic, add no bytes.
-func recordFields(c *Codec, records []segment.Record) {
+// recordFields adds the fields of each record. Records without fields, as in a plain topic, add no
+// bytes unless more of the message follows.
+func recordFields(c *Codec, records []segment.Record, moreFollows bool) {
 	hasFields := func(r segment.Record) bool { return len(r.Fields) > 0 }
-	if !c.More(slices.ContainsFunc(records, hasFields)) {
+	if !c.More(moreFollows || slices.ContainsFunc(records, hasFields)) {
 		return
 	}
 	for i := range records {
