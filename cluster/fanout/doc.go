@@ -44,8 +44,9 @@
 //	F13 In a fanout-only parent, the finisher settles a message only if the cursor of every link has
 //	    passed it, and one link has copied it. The links and the setting are confirmed after the
 //	    cursors were read, so no change that preceded the message's produce is missed.
-//	F14 No copy that a purge took from a child partition is resent behind a newer one. A copy names
-//	    the child's incarnation, and a worker saves its cursor before it uses a new one.
+//	F14 No copy that a purge took from a child partition is resent behind a newer one from the
+//	    same parent partition. A copy names the child's incarnation, and a worker saves its cursor
+//	    before it uses a new one.
 //	F15 An inbox stores nothing while its node may have missed a purge of the child.
 //
 // Start with sink.go, the contract with a child, and worker.go, which moves one cursor. feed.go
