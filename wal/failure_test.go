@@ -766,8 +766,8 @@ func TestSizeOfAHoleIsRewritten(t *testing.T) {
 	require.True(t, resized)
 }
 
-// INV-02; seed 29959: pages that a failed sync left only in memory can be evicted between
-// verification and rewrite. The log still opens, with an earlier end.
+// INV-02: pages that a failed sync left only in memory can be evicted between verification and
+// rewrite. The log still opens, with an earlier end.
 func TestFrameVanishesDuringLoad(t *testing.T) {
 	for _, size := range []int{10, 1200} { // within one sector, and spanning several
 		vanished := 0

@@ -10,8 +10,8 @@ import (
 	"narad/sim"
 )
 
-// Seed 8601: the engine serves the frames after a rotten one, so the checker must know them. It
-// reads a recovered log from its start, past the records that it has already seen.
+// The engine serves the frames after a rotten one, so the checker must know them. It reads a
+// recovered log from its start, past the records that it has already seen.
 func TestRecordsAfterARottenFrameAreRead(t *testing.T) {
 	var file []byte
 	var rottenAt int

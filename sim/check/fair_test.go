@@ -14,7 +14,7 @@ import (
 )
 
 // A partition with an available message must not be starved (INV-31). A consume that is blocked on
-// opening the partition has not skipped it. Regression test for a false alarm at seed 202094.
+// opening the partition has not skipped it, so it must raise no alarm.
 func TestServedInTurn(t *testing.T) {
 	const partitions, bound = 4, 2*4 + 30
 	other := engine.Key{Topic: "fair", Partition: 1}

@@ -143,8 +143,8 @@ func TestIdleWhileTopicIsDeleted(t *testing.T) {
 	}))
 }
 
-// A partition closed as idle during a purge is not gone yet and may be reopened. Regression test
-// for a false alarm at diskfault seed 327.
+// A partition closed as idle during a purge is not gone yet and may be reopened, if a disk fault
+// keeps its old directory in place.
 func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		n.IsInjected = func(error) bool { return true } // so that the old directory may keep its name
@@ -170,8 +170,7 @@ func TestDeletedTopicIsNotKept(t *testing.T) {
 }
 
 // A change sent while the node was down is in progress in the next process, and if its outcome is
-// unknown it may only appear after the following restart. Regression test for a false alarm at seed
-// 52151.
+// unknown it may only appear after the following restart.
 func TestChangeSentBeforeAStart(t *testing.T) {
 	restart := func(n *Node, topic metastore.Topic) {
 		n.Crashed(sim.ProcessCrash, disk.Report{})

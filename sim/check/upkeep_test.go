@@ -216,7 +216,8 @@ func TestUpkeepViolations(t *testing.T) {
 }
 
 // A commit in progress when its topic is removed fails and its records are discarded, so neither it
-// nor earlier failed commits are retried (WAL-27). Regression test for a false alarm at seed 52151.
+// nor earlier failed commits are retried (WAL-27). The failure may be reported on either side of
+// the removal.
 func TestFailureForDeletedTopic(t *testing.T) {
 	failed, purged := dispatch.DispatchFailed{Key: key}, event.TopicPurged{Topic: again()}
 	for name, events := range map[string][]engine.Event{"after": {purged, failed}, "before": {failed, purged}, "both": {failed, purged, failed}} {
@@ -289,8 +290,8 @@ func TestUpkeepIsAllowed(t *testing.T) {
 	}))
 }
 
-// A partition is in use until its owner notices that the last lease has expired. Regression test
-// for a false alarm at seed 53991.
+// A partition is in use until its owner notices that the last lease has expired, which may be
+// long after the last request.
 func TestUsedUntilItsLeaseExpired(t *testing.T) {
 	require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
 		see(found, event.Opened{}, stored(5), open(-1), leased(0, 1))
@@ -309,7 +310,6 @@ func TestUsedUntilItsLeaseExpired(t *testing.T) {
 }
 
 // A response is checked against the process that sent it, even if the next process has started.
-// Regression test for a false alarm at seed 76965.
 func TestLatchedInRespondingProcess(t *testing.T) {
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {
 		healthy := n.ProcessNumber()
