@@ -128,7 +128,7 @@ func BenchmarkPERF03(b *testing.B) {
 func BenchmarkPERF13(b *testing.B) {
 	for _, parked := range []int{1, 100, 10_000} {
 		b.Run(fmt.Sprint(parked), func(b *testing.B) {
-			e := memoryBench(b, one(0))
+			e := memoryBench(b, TopicSpec{Name: "t", Partitions: 1})
 			delivered := make(chan *Delivery, 1)
 			requests := make([]*private.ConsumeRequest, parked)
 			var consumers sync.WaitGroup

@@ -45,7 +45,7 @@ func BenchmarkEmptyConsume(b *testing.B) {
 func BenchmarkDeliverParked(b *testing.B) {
 	for _, parked := range []int{0, 1, 100, 10_000} {
 		b.Run(fmt.Sprint(parked), func(b *testing.B) {
-			e := openBench(b, one(0))
+			e := openBench(b, TopicSpec{Name: "t", Partitions: 1})
 			delivered := make(chan *Delivery)
 			var consumers sync.WaitGroup
 			requests := make([]*private.ConsumeRequest, parked)
@@ -121,7 +121,7 @@ func BenchmarkProduceConsumeAck(b *testing.B) {
 	for _, size := range []int{256, 1024} {
 		for _, batch := range []int{1, 100} {
 			b.Run(fmt.Sprintf("size=%d/batch=%d", size, batch), func(b *testing.B) {
-				e := openBench(b, one(0))
+				e := openBench(b, TopicSpec{Name: "t", Partitions: 1})
 				messages := make([]Message, batch)
 				for i := range messages {
 					messages[i] = Message{Partition: Pin(0), Payload: make([]byte, size)}

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -14,9 +14,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
-	"narad/engine/internal/partition"
 	"narad/engine/internal/task"
 	"narad/engine/private"
 	"narad/env"
@@ -25,80 +25,78 @@ import (
 	"narad/internal/statefile"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/enginetest"
 	"narad/wal"
 )
-
-func envOf(e *core) *env.Env        { return e.env }
-func hostOf(e *core) partition.Host { return host{e} }
 
 // WAL-04, INF-09, API-03: a message is produced, delivered with a handle, acked and never
 // redelivered.
 func TestProduceConsumeAck(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "hello")
-		d := l.mustConsume("t")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "hello")
+		d := l.MustConsume("t")
 		require.Equal(t, "hello", string(d.Payload))
 		require.EqualValues(t, 0, d.Offset)
-		require.NoError(t, l.ack(d))
-		require.ErrorIs(t, l.ack(d), ErrLeaseGone, "INF-15: a second ack is gone")
-		_, err := l.consume("t", 0)
-		require.ErrorIs(t, err, ErrEmpty)
+		require.NoError(t, l.Ack(d))
+		require.ErrorIs(t, l.Ack(d), engine.ErrLeaseGone, "INF-15: a second ack is gone")
+		_, err := l.Consume("t", 0)
+		require.ErrorIs(t, err, engine.ErrEmpty)
 	})
 }
 
 // REC-07, REC-08, DEL-14, FAIL-31: after a graceful shutdown, acked messages stay settled and
 // leased ones are redelivered.
 func TestGracefulRestart(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a", "b", "c")
-		a, b, c := l.mustConsume("t"), l.mustConsume("t"), l.mustConsume("t")
-		require.NoError(t, l.ack(a))
-		require.NoError(t, l.ack(c))
-		l.close()
-		l.m.PowerLoss() // a graceful stop leaves nothing to lose
-		l.mustBoot()
-		require.Contains(t, l.events, Event(event.Opened{Clean: true}))
-		again := l.mustConsume("t")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a", "b", "c")
+		a, b, c := l.MustConsume("t"), l.MustConsume("t"), l.MustConsume("t")
+		require.NoError(t, l.Ack(a))
+		require.NoError(t, l.Ack(c))
+		l.Close()
+		l.Machine.PowerLoss() // a graceful stop leaves nothing to lose
+		l.MustBoot()
+		require.Contains(t, l.Events, engine.Event(event.Opened{Clean: true}))
+		again := l.MustConsume("t")
 		require.Equal(t, b.Offset, again.Offset)
-		require.ErrorIs(t, l.ack(b), ErrLeaseGone, "INF-24, FAIL-37: a handle from before the restart is void")
-		require.NoError(t, l.ack(again))
-		_, err := l.consume("t", 0)
-		require.ErrorIs(t, err, ErrEmpty)
+		require.ErrorIs(t, l.Ack(b), engine.ErrLeaseGone, "INF-24, FAIL-37: a handle from before the restart is void")
+		require.NoError(t, l.Ack(again))
+		_, err := l.Consume("t", 0)
+		require.ErrorIs(t, err, engine.ErrEmpty)
 	})
 }
 
 // REC-04, REC-05, INF-07: a process crash forgets leases and at most about one tick of acks.
 func TestProcessCrash(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a", "b")
-		a, b := l.mustConsume("t"), l.mustConsume("t")
-		require.NoError(t, l.ack(a))
-		l.sleep(300 * time.Millisecond) // two ticks plus the prime
-		l.m.CrashProcess()
-		l.mustBoot()
-		require.Contains(t, l.events, Event(event.Opened{Clean: false}))
-		again := l.mustConsume("t") // immediately, although b's lease would still be live
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a", "b")
+		a, b := l.MustConsume("t"), l.MustConsume("t")
+		require.NoError(t, l.Ack(a))
+		l.Sleep(300 * time.Millisecond) // two ticks plus the prime
+		l.Machine.CrashProcess()
+		l.MustBoot()
+		require.Contains(t, l.Events, engine.Event(event.Opened{Clean: false}))
+		again := l.MustConsume("t") // immediately, although b's lease would still be live
 		require.Equal(t, b.Offset, again.Offset)
 	})
 }
 
 // REC-06, DEL-08: a power loss forgets at most the acks of about D + T + one sync.
 func TestPowerLoss(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a", "b")
-		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.sleep(1300 * time.Millisecond)
-		l.m.PowerLoss()
-		l.mustBoot()
-		require.Equal(t, "b", string(l.mustConsume("t").Payload))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a", "b")
+		require.NoError(t, l.Ack(l.MustConsume("t")))
+		l.Sleep(1300 * time.Millisecond)
+		l.Machine.PowerLoss()
+		l.MustBoot()
+		require.Equal(t, "b", string(l.MustConsume("t").Payload))
 	})
 }
 
@@ -107,21 +105,21 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		for n := 1; ; n++ {
 			injected := false
-			inWorld(t, func(l *lab) {
-				l.mustBoot()
-				l.topic(one(0))
-				l.m.ArmCrash(kind, n)
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				l.MustBoot()
+				l.CreateTopic(enginetest.PlainSpec(0))
+				l.Machine.ArmCrash(kind, n)
 				accepted := false
-				l.proc.Call("produce", env.Forever, func() {
-					accepted = l.engine.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("m")}) == nil
+				l.Process.Call("produce", env.Forever, func() {
+					accepted = l.Engine.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("m")}) == nil
 				})
-				l.proc.WaitUntil(l.w.Now().Add(100 * time.Millisecond)) // let it be dispatched
-				injected = !l.proc.Alive()
+				l.Process.WaitUntil(l.World.Now().Add(100 * time.Millisecond)) // let it be dispatched
+				injected = !l.Process.Alive()
 				if !injected {
 					return
 				}
-				l.mustBoot()
-				d, err := l.consume("t", time.Second)
+				l.MustBoot()
+				d, err := l.Consume("t", time.Second)
 				if accepted || err == nil {
 					require.NoError(t, err)
 					require.Equal(t, "m", string(d.Payload))
@@ -140,30 +138,30 @@ func TestCreateTopicCrashAtEveryOperation(t *testing.T) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		for n := 1; ; n++ {
 			injected := false
-			inWorld(t, func(l *lab) {
-				l.mustBoot()
-				l.m.ArmCrash(kind, n)
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				l.MustBoot()
+				l.Machine.ArmCrash(kind, n)
 				created := false
-				l.proc.Call("create", env.Forever, func() {
-					_, err := l.engine.CreateTopic(one(0))
+				l.Process.Call("create", env.Forever, func() {
+					_, err := l.Engine.CreateTopic(enginetest.PlainSpec(0))
 					created = err == nil
 				})
-				injected = !l.proc.Alive()
-				l.m.Disarm()
+				injected = !l.Process.Alive()
+				l.Machine.Disarm()
 				if !injected {
 					return
 				}
-				l.mustBoot()
-				l.call(func(e *core) {
-					_, err := e.CreateTopic(one(0))
+				l.MustBoot()
+				l.Call(func(e *engine.Core) {
+					_, err := e.CreateTopic(enginetest.PlainSpec(0))
 					if created {
-						require.ErrorIs(t, err, ErrTopicExists)
+						require.ErrorIs(t, err, engine.ErrTopicExists)
 					} else if err != nil {
-						require.ErrorIs(t, err, ErrTopicExists)
+						require.ErrorIs(t, err, engine.ErrTopicExists)
 					}
 				})
-				l.produce("t", "x")
-				require.Equal(t, "x", string(l.mustConsume("t").Payload))
+				l.Produce("t", "x")
+				require.Equal(t, "x", string(l.MustConsume("t").Payload))
 			})
 			if !injected {
 				require.Greater(t, n, 10)
@@ -176,14 +174,14 @@ func TestCreateTopicCrashAtEveryOperation(t *testing.T) {
 // WAL-10, WAL-11, WAL-12, WAL-29, FAIL-19, FAIL-20: a failed WAL rejects all produces until a
 // restart, while consumes continue and accepted messages survive.
 func TestWALFails(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "before")
-		require.Equal(t, "before", string(l.mustConsume("t").Payload))
-		l.produce("t", "second")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "before")
+		require.Equal(t, "before", string(l.MustConsume("t").Payload))
+		l.Produce("t", "second")
 		failed := func() (err error) {
-			l.call(func(e *core) {
+			l.Call(func(e *engine.Core) {
 				in := e.Ingress()
 				err = in.Failed
 				require.LessOrEqual(t, in.Checkpoint, in.Next)
@@ -192,24 +190,24 @@ func TestWALFails(t *testing.T) {
 			return err
 		}
 		require.NoError(t, failed())
-		l.m.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: named(".wal")})
-		l.call(func(e *core) {
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}), ErrProduceFailed)
+		l.Machine.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: enginetest.HasSuffix(".wal")})
+		l.Call(func(e *engine.Core) {
+			require.ErrorIs(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("x")}), engine.ErrProduceFailed)
 		})
-		l.m.SetFaults(sim.FaultPlan{})
-		l.call(func(e *core) {
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("y")}), ErrProduceFailed, "freeing the disk does not help")
+		l.Machine.SetFaults(sim.FaultPlan{})
+		l.Call(func(e *engine.Core) {
+			require.ErrorIs(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("y")}), engine.ErrProduceFailed, "freeing the disk does not help")
 		})
 		var latched *wal.FailedError
 		require.ErrorAs(t, failed(), &latched)
-		require.Equal(t, "second", string(l.mustConsume("t").Payload))
-		l.m.CrashProcess()
-		l.mustBoot()
-		l.call(func(e *core) { require.NoError(t, e.Ingress().Failed) })
-		l.produce("t", "after")
+		require.Equal(t, "second", string(l.MustConsume("t").Payload))
+		l.Machine.CrashProcess()
+		l.MustBoot()
+		l.Call(func(e *engine.Core) { require.NoError(t, e.Ingress().Failed) })
+		l.Produce("t", "after")
 		seen := map[string]bool{}
 		for range 3 {
-			d := l.mustConsume("t")
+			d := l.MustConsume("t")
 			seen[string(d.Payload)] = true
 		}
 		require.True(t, seen["before"] && seen["second"], "%v", seen)
@@ -219,62 +217,62 @@ func TestWALFails(t *testing.T) {
 // LOG-25, WAL-27, Q-64: a partition log whose sync fails is reopened, and the commit is retried
 // until it succeeds.
 func TestPartitionLogFails(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.m.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: named(".log")})
-		l.produce("t", "a")
-		l.sleep(time.Second)
-		require.Greater(t, count[dispatch.DispatchFailed](l), 1)
-		_, err := l.consume("t", 0)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Machine.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: enginetest.HasSuffix(".log")})
+		l.Produce("t", "a")
+		l.Sleep(time.Second)
+		require.Greater(t, enginetest.Count[dispatch.DispatchFailed](l), 1)
+		_, err := l.Consume("t", 0)
 		require.Error(t, err, "only durable records are visible")
-		l.m.SetFaults(sim.FaultPlan{})
-		require.Equal(t, "a", string(l.mustConsume("t").Payload))
+		l.Machine.SetFaults(sim.FaultPlan{})
+		require.Equal(t, "a", string(l.MustConsume("t").Payload))
 	})
 }
 
 // API-15, INF-25, INF-42, Q-56: handles that match no lease, or belong to another topic.
 func TestInvalidHandles(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a")
-		d := l.mustConsume("t")
-		l.call(func(e *core) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a")
+		d := l.MustConsume("t")
+		l.Call(func(e *engine.Core) {
 			guess := d.Handle
 			guess.Nonce++
 			for _, h := range []inflight.Handle{guess, {Partition: 7, Offset: 0, Nonce: 1}, {Partition: 0, Offset: 99, Nonce: 1}, {Partition: -1}} {
-				require.ErrorIs(t, e.Ack("t", h), ErrLeaseGone)
-				require.ErrorIs(t, e.Extend("t", h), ErrLeaseGone)
-				require.ErrorIs(t, e.Nack("t", h), ErrLeaseGone)
+				require.ErrorIs(t, e.Ack("t", h), engine.ErrLeaseGone)
+				require.ErrorIs(t, e.Extend("t", h), engine.ErrLeaseGone)
+				require.ErrorIs(t, e.Nack("t", h), engine.ErrLeaseGone)
 			}
-			require.ErrorIs(t, e.Ack("other", d.Handle), ErrTopicNotFound)
+			require.ErrorIs(t, e.Ack("other", d.Handle), engine.ErrTopicNotFound)
 		})
-		require.NoError(t, l.ack(d), "the real lease was not touched")
+		require.NoError(t, l.Ack(d), "the real lease was not touched")
 	})
 }
 
 // WAL-24, Q-47: a key always maps to the same partition, pins are honored, and other messages are
 // assigned round-robin.
 func TestPartitionChoice(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 4})
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 4})
 		of := map[string]int32{}
-		l.call(func(e *core) {
-			send := func(m Message) {
+		l.Call(func(e *engine.Core) {
+			send := func(m engine.Message) {
 				m.Topic = "t"
 				require.NoError(t, e.Produce(m))
 			}
 			for i := range 8 {
-				send(Message{Key: []byte("k"), Payload: fmt.Append(nil, "key", i)})
-				send(Message{Partition: Pin(int32(i % 4)), Key: []byte("k"), Payload: fmt.Append(nil, "explicit", i)})
-				send(Message{Payload: fmt.Append(nil, "free", i)})
+				send(engine.Message{Key: []byte("k"), Payload: fmt.Append(nil, "key", i)})
+				send(engine.Message{Partition: engine.Pin(int32(i % 4)), Key: []byte("k"), Payload: fmt.Append(nil, "explicit", i)})
+				send(engine.Message{Payload: fmt.Append(nil, "free", i)})
 			}
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(4), Payload: []byte("x")}), ErrInvalid)
+			require.ErrorIs(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(4), Payload: []byte("x")}), engine.ErrInvalid)
 		})
 		for range 24 {
-			d := l.mustConsume("t")
+			d := l.MustConsume("t")
 			of[string(d.Payload)] = d.Partition
 		}
 		perPartition := map[int32]int{}
@@ -288,35 +286,35 @@ func TestPartitionChoice(t *testing.T) {
 }
 
 func TestProduceBounds(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.call(func(e *core) {
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0)}), ErrInvalid)
-			require.NotErrorAs(t, e.Produce(Message{Topic: "t"}), new(*BatchError))
-			require.ErrorIs(t, e.ProduceBatch("t", delayed(MaxProduceBatch+1, 0)), ErrInvalid)
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, MaxPayload+1)}), ErrTooLarge)
-			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Key: make([]byte, MaxKey+1), Payload: []byte("x")}), ErrTooLarge)
-			require.ErrorIs(t, e.Produce(Message{Topic: "none", Partition: Pin(0), Payload: []byte("x")}), ErrTopicNotFound)
-			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, MaxPayload)}))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Call(func(e *engine.Core) {
+			require.ErrorIs(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0)}), engine.ErrInvalid)
+			require.NotErrorAs(t, e.Produce(engine.Message{Topic: "t"}), new(*engine.BatchError))
+			require.ErrorIs(t, e.ProduceBatch("t", enginetest.Delayed(engine.MaxProduceBatch+1, 0)), engine.ErrInvalid)
+			require.ErrorIs(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: make([]byte, engine.MaxPayload+1)}), engine.ErrTooLarge)
+			require.ErrorIs(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Key: make([]byte, engine.MaxKey+1), Payload: []byte("x")}), engine.ErrTooLarge)
+			require.ErrorIs(t, e.Produce(engine.Message{Topic: "none", Partition: engine.Pin(0), Payload: []byte("x")}), engine.ErrTopicNotFound)
+			require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: make([]byte, engine.MaxPayload)}))
 		})
-		require.Len(t, l.mustConsume("t").Payload, MaxPayload)
+		require.Len(t, l.MustConsume("t").Payload, engine.MaxPayload)
 	})
 }
 
 func TestTopics(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.call(func(e *core) {
-			for _, bad := range []TopicSpec{
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.Call(func(e *engine.Core) {
+			for _, bad := range []engine.TopicSpec{
 				{Name: ""}, {Name: ".."}, {Name: "a/b"}, {Name: strings.Repeat("x", 201)},
-				{Name: "x", Partitions: -1}, {Name: "x", Partitions: MaxPartitions + 1}, {Name: "x", Visibility: time.Nanosecond},
+				{Name: "x", Partitions: -1}, {Name: "x", Partitions: engine.MaxPartitions + 1}, {Name: "x", Visibility: time.Nanosecond},
 				{Name: "x", Retention: time.Millisecond}, {Name: "x", MaxInFlight: -1}, {Name: "x", MaxAckedAhead: -1},
 			} {
 				_, err := e.CreateTopic(bad)
-				require.ErrorIs(t, err, ErrInvalid, "%+v", bad)
+				require.ErrorIs(t, err, engine.ErrInvalid, "%+v", bad)
 			}
-			made, err := e.CreateTopic(TopicSpec{Name: "Orders"})
+			made, err := e.CreateTopic(engine.TopicSpec{Name: "Orders"})
 			require.NoError(t, err)
 			require.EqualValues(t, 3, made.Partitions)
 			require.EqualValues(t, 30_000, made.VisibilityMs, "TIM-05, CFG-03")
@@ -324,18 +322,18 @@ func TestTopics(t *testing.T) {
 			require.EqualValues(t, 1024, made.MaxAckedAhead, "CFG-04")
 			require.Len(t, made.ID, 16)
 			for _, name := range []string{"Orders", "orders"} {
-				_, err = e.CreateTopic(TopicSpec{Name: name})
-				require.ErrorIs(t, err, ErrTopicExists)
+				_, err = e.CreateTopic(engine.TopicSpec{Name: name})
+				require.ErrorIs(t, err, engine.ErrTopicExists)
 			}
-			_, err = e.CreateTopic(TopicSpec{Name: "a"})
+			_, err = e.CreateTopic(engine.TopicSpec{Name: "a"})
 			require.NoError(t, err)
 			got, err := e.Topic("Orders")
 			require.NoError(t, err)
 			require.Equal(t, made, got)
 		})
-		l.m.PowerLoss()
-		l.mustBoot()
-		l.call(func(e *core) {
+		l.Machine.PowerLoss()
+		l.MustBoot()
+		l.Call(func(e *engine.Core) {
 			list := e.Topics("", 10)
 			require.Len(t, list, 2, "a topic exists durably when its creation returns")
 			require.Equal(t, "Orders", list[0].Name)
@@ -348,39 +346,39 @@ func TestTopics(t *testing.T) {
 
 func TestOpenTwice(t *testing.T) {
 	dir := t.TempDir()
-	e := openReal(t, dir)
-	_, err := OpenCore(dir, Options{})
+	e := enginetest.OpenReal(t, dir)
+	_, err := engine.OpenCore(dir, engine.Options{})
 	require.ErrorIs(t, err, vfs.ErrLocked)
 	require.NoError(t, e.Close())
-	require.ErrorIs(t, e.Close(), ErrClosed)
-	require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}), ErrClosed)
-	require.NoError(t, openReal(t, dir).Close())
+	require.ErrorIs(t, e.Close(), engine.ErrClosed)
+	require.ErrorIs(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("x")}), engine.ErrClosed)
+	require.NoError(t, enginetest.OpenReal(t, dir).Close())
 }
 
 func TestOptions(t *testing.T) {
-	for _, bad := range []Options{
+	for _, bad := range []engine.Options{
 		{CommitInterval: time.Millisecond}, {CommitInterval: time.Hour}, {SegmentBytes: 1}, {WALSegmentBytes: 1},
 		{MaxConsumerFiles: -1}, {DispatchWindow: -1}, {IdleAfter: time.Millisecond}, {FrameBytes: -1},
 		{FrameBytes: 129 << 20}, {RetentionInterval: time.Hour},
 		{DispatchBytes: -1}, {LedgerEntries: -1}, {DedupEntries: -1}, {CacheBytes: -1},
 	} {
-		_, err := OpenCore(t.TempDir(), bad)
-		require.ErrorIs(t, err, ErrInvalid, "%+v", bad)
+		_, err := engine.OpenCore(t.TempDir(), bad)
+		require.ErrorIs(t, err, engine.ErrInvalid, "%+v", bad)
 	}
-	require.NoError(t, Options{CommitInterval: 10 * time.Millisecond}.Validate(), "CFG-01")
-	require.NoError(t, Options{CommitInterval: time.Minute}.Validate(), "CFG-01")
+	require.NoError(t, engine.Options{CommitInterval: 10 * time.Millisecond}.Validate(), "CFG-01")
+	require.NoError(t, engine.Options{CommitInterval: time.Minute}.Validate(), "CFG-01")
 }
 
 // corruptMiddle returns a data directory in which partition 0 of topic t holds three separately
 // committed messages, the second of which is corrupt.
-func corruptMiddle(t *testing.T, spec TopicSpec) (dir string) {
+func corruptMiddle(t *testing.T, spec engine.TopicSpec) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	e := openReal(t, dir)
+	e := enginetest.OpenReal(t, dir)
 	_, err := e.CreateTopic(spec)
 	require.NoError(t, err)
 	for i := range 3 { // one commit each: wait until it is visible
-		require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: fmt.Append(nil, "message ", i)}))
+		require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: fmt.Append(nil, "message ", i)}))
 		require.Eventually(t, func() bool {
 			s, err := e.Stats("t")
 			return err == nil && s[0].HighWatermark == int64(i+1)
@@ -398,9 +396,9 @@ func corruptMiddle(t *testing.T, spec TopicSpec) (dir string) {
 // LOG-11, LOG-12, INF-35: an unreadable record is the only one lost. Its neighbors are delivered,
 // and the frontier passes it.
 func TestCorruptRecordIsSkipped(t *testing.T) {
-	dir := corruptMiddle(t, TopicSpec{Name: "t", Partitions: 1})
+	dir := corruptMiddle(t, engine.TopicSpec{Name: "t", Partitions: 1})
 	var skipped []int64
-	e, err := OpenCore(dir, Options{Listener: func(v Event) {
+	e, err := engine.OpenCore(dir, engine.Options{Listener: func(v engine.Event) {
 		if s, ok := v.(event.CorruptSkipped); ok {
 			skipped = append(skipped, s.Offset)
 		}
@@ -408,8 +406,8 @@ func TestCorruptRecordIsSkipped(t *testing.T) {
 	require.NoError(t, err)
 	var got []string
 	for {
-		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
-		if errors.Is(err, ErrEmpty) {
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
+		if errors.Is(err, engine.ErrEmpty) {
 			break
 		}
 		require.NoError(t, err)
@@ -428,30 +426,30 @@ func TestCorruptRecordIsSkipped(t *testing.T) {
 // volume, does not settle later messages, even if a commit is the first use of the partition.
 func TestConsumerStateBeyondTheLog(t *testing.T) {
 	dir := t.TempDir()
-	e := openReal(t, dir)
-	_, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 1})
+	e := enginetest.OpenReal(t, dir)
+	_, err := e.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
 	require.NoError(t, err)
 	for i := range 5 {
-		require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: fmt.Append(nil, "old ", i)}))
+		require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: fmt.Append(nil, "old ", i)}))
 	}
 	for range 5 {
-		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0), Wait: 10 * time.Second})
 		require.NoError(t, err)
 		require.NoError(t, e.Ack("t", d.Handle))
 	}
 	require.NoError(t, e.Close())
 	require.NoError(t, os.Remove(filepath.Join(dir, "topics", "t", "p00000", fmt.Sprintf("%020d.log", 0))))
 
-	e = openReal(t, dir) // the log's bounds record where it ended
+	e = enginetest.OpenReal(t, dir) // the log's bounds record where it ended
 	var short *segment.DamageError
-	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
+	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
 	require.ErrorAs(t, err, &short)
 	require.NoError(t, e.Close())
 	require.NoError(t, os.Remove(filepath.Join(dir, "topics", "t", "p00000", segment.BoundsFile)))
 
-	e = openReal(t, dir) // and so does the clean mark
-	var damaged *CorruptError
-	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
+	e = enginetest.OpenReal(t, dir) // and so does the clean mark
+	var damaged *engine.CorruptError
+	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
 	require.ErrorAs(t, err, &damaged)
 	require.Contains(t, damaged.File, "topics/t/p00000")
 	require.NoError(t, e.Close())
@@ -459,24 +457,24 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(dir, statefile.CleanMarkName)))
 
 	var clamped []event.FrontierClamped
-	e, err = OpenCore(dir, Options{Listener: func(v Event) {
+	e, err = engine.OpenCore(dir, engine.Options{Listener: func(v engine.Event) {
 		if c, ok := v.(event.FrontierClamped); ok {
 			clamped = append(clamped, c)
 		}
 	}})
 	require.NoError(t, err)
 	for i := range 5 {
-		require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: fmt.Append(nil, "new ", i)}))
+		require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: fmt.Append(nil, "new ", i)}))
 	}
-	log, err := e.topics["t"].Partitions()[0].OpenLog()
+	log, err := e.TopicsByName()["t"].Partitions()[0].OpenLog()
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return log.HighWatermark() == 5 }, time.Minute, time.Millisecond)
 	for i := range 5 {
-		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
 		require.NoError(t, err)
 		require.Equal(t, fmt.Sprint("new ", i), string(d.Payload))
 	}
-	require.Equal(t, []event.FrontierClamped{{Key: Key{Topic: "t", Partition: 0}, Frontier: 4, HW: 0}}, clamped)
+	require.Equal(t, []event.FrontierClamped{{Key: engine.Key{Topic: "t", Partition: 0}, Frontier: 4, HW: 0}}, clamped)
 	require.NoError(t, e.Close())
 }
 
@@ -484,15 +482,15 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 // corrupt last frame is not mistaken for the result of a crash.
 func TestCleanMark(t *testing.T) {
 	dir := t.TempDir()
-	e := openReal(t, dir)
-	_, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 2})
+	e := enginetest.OpenReal(t, dir)
+	_, err := e.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 2})
 	require.NoError(t, err)
-	require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("kept")}))
-	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second})
+	require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("kept")}))
+	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0), Wait: 10 * time.Second})
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
 	// The partition is not opened, so its recorded end is carried over.
-	require.NoError(t, openReal(t, dir).Close())
+	require.NoError(t, enginetest.OpenReal(t, dir).Close())
 
 	mark := filepath.Join(dir, statefile.CleanMarkName)
 	raw, err := os.ReadFile(mark)
@@ -516,13 +514,13 @@ func TestCleanMark(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(wal, nil, 0o600))
 	require.NoError(t, os.Remove(filepath.Join(dir, "ingress", "produce", "checkpoint")))
-	var damaged *CorruptError
+	var damaged *engine.CorruptError
 	for range 2 { // twice, to show that nothing was forgotten
-		_, err = OpenCore(dir, Options{})
+		_, err = engine.OpenCore(dir, engine.Options{})
 		require.ErrorAs(t, err, &damaged)
 	}
 	require.NoError(t, os.WriteFile(wal, whole, 0o600))
-	require.NoError(t, openReal(t, dir).Close())
+	require.NoError(t, enginetest.OpenReal(t, dir).Close())
 }
 
 // After close and wait, no call is inside the gate and none can enter.

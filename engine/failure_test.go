@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"strings"
@@ -7,61 +7,63 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/private"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 // RTY-08: a release is no failure, and its delay survives a restart.
 func TestRelease(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.retrying(1)
-		l.produce("t", "a")
-		l.produce("t", "b")
-		l.sleep(time.Second)
-		l.apply(l.mustConsume("t"), private.Action{Op: private.OpRelease})
-		other := l.mustConsume("t")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateRetrying(1)
+		l.Produce("t", "a")
+		l.Produce("t", "b")
+		l.Sleep(time.Second)
+		l.Apply(l.MustConsume("t"), private.Action{Op: private.OpRelease})
+		other := l.MustConsume("t")
 		require.Equal(t, "b", string(other.Payload), "a released message must not starve the others")
-		l.apply(other, private.Action{Op: private.OpAck})
+		l.Apply(other, private.Action{Op: private.OpAck})
 
-		d := l.mustConsume("t")
-		l.call(func(e *core) {
-			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReleaseAfter, For: -1}), ErrInvalid)
+		d := l.MustConsume("t")
+		l.Call(func(e *engine.Core) {
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReleaseAfter, For: -1}), engine.ErrInvalid)
 		})
-		start := l.w.Now()
-		l.apply(d, private.Action{Op: private.OpReleaseAfter, For: time.Minute})
-		l.close()
-		l.mustBoot()
-		require.Equal(t, 1, l.consumeAfter(start, time.Minute).DeliveryCount)
-		l.requireEmpty("dead", time.Second)
+		start := l.World.Now()
+		l.Apply(d, private.Action{Op: private.OpReleaseAfter, For: time.Minute})
+		l.Close()
+		l.MustBoot()
+		require.Equal(t, 1, l.ConsumeAfter(start, time.Minute).DeliveryCount)
+		l.RequireEmpty("dead", time.Second)
 	})
 }
 
 func TestReleaseInAPlainTopic(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1})
-		l.produce("t", "a")
-		d := l.mustConsume("t")
-		l.call(func(e *core) {
-			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReleaseAfter, For: time.Second}), ErrNotTracked)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+		l.Produce("t", "a")
+		d := l.MustConsume("t")
+		l.Call(func(e *engine.Core) {
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReleaseAfter, For: time.Second}), engine.ErrNotTracked)
 			require.NoError(t, e.Apply("t", d.Handle, private.Action{Op: private.OpRelease}))
-			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpRelease}), ErrLeaseGone)
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpRelease}), engine.ErrLeaseGone)
 		})
-		require.Equal(t, d.Offset, l.mustConsume("t").Offset)
+		require.Equal(t, d.Offset, l.MustConsume("t").Offset)
 	})
 }
 
 // RTY-08: a tentative lease counts only once it is confirmed.
 func TestTentativeLease(t *testing.T) {
 	for _, confirm := range []private.Action{{Op: private.OpConfirm}, {Op: private.OpExtend, For: time.Millisecond}} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.retrying(1)
-			l.produce("t", "a")
-			consume := func() (d *Delivery) {
-				l.call(func(e *core) {
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateRetrying(1)
+			l.Produce("t", "a")
+			consume := func() (d *engine.Delivery) {
+				l.Call(func(e *engine.Core) {
 					var err error
 					d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute, Tentative: true})
 					require.NoError(t, err)
@@ -69,69 +71,71 @@ func TestTentativeLease(t *testing.T) {
 				return d
 			}
 			expired, d := consume(), consume()
-			l.call(func(e *core) { require.ErrorIs(t, e.Apply("t", expired.Handle, confirm), ErrLeaseGone) })
-			l.apply(d, private.Action{Op: private.OpExtend})
-			l.apply(consume(), confirm)
-			l.sleep(time.Minute)
-			require.Equal(t, 1, l.mustConsume("dead").DeadLetter.Failures)
+			l.Call(func(e *engine.Core) { require.ErrorIs(t, e.Apply("t", expired.Handle, confirm), engine.ErrLeaseGone) })
+			l.Apply(d, private.Action{Op: private.OpExtend})
+			l.Apply(consume(), confirm)
+			l.Sleep(time.Minute)
+			require.Equal(t, 1, l.MustConsume("dead").DeadLetter.Failures)
 		})
 	}
 }
 
 // RTY-08: a redrive's leases are no deliveries, however long it takes.
 func TestSlowRedriveIsNoFailure(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.retrying(1)
-		l.produce("t", "a")
-		l.apply(l.mustConsume("t"), private.Action{Op: private.OpReject})
-		l.sleep(time.Second)
-		l.call(func(e *core) {
-			result, err := e.Redrive(RedriveRequest{Topic: "dead", Allow: func(Topic, *Delivery) (bool, error) {
-				e.env.Sleep(2 * private.RedriveLease)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateRetrying(1)
+		l.Produce("t", "a")
+		l.Apply(l.MustConsume("t"), private.Action{Op: private.OpReject})
+		l.Sleep(time.Second)
+		l.Call(func(e *engine.Core) {
+			result, err := e.Redrive(engine.RedriveRequest{Topic: "dead", Allow: func(engine.Topic, *engine.Delivery) (bool, error) {
+				e.Env().Sleep(2 * private.RedriveLease)
 				return false, nil
 			}})
 			require.NoError(t, err)
 			require.Equal(t, 1, result.Refused)
 		})
-		require.Equal(t, 1, l.mustConsume("dead").DeliveryCount)
+		require.Equal(t, 1, l.MustConsume("dead").DeliveryCount)
 	})
 }
 
 // RTY-09: a dead letter has the text of its last failure that had one.
 func TestErrorText(t *testing.T) {
 	kept := strings.Repeat("é", 62)
-	nack := func(text string) func(*lab) {
-		return func(l *lab) { l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack, Error: text}) }
+	nack := func(text string) func(*enginetest.Lab) {
+		return func(l *enginetest.Lab) { l.Apply(l.MustConsume("t"), private.Action{Op: private.OpNack, Error: text}) }
 	}
 	for name, test := range map[string]struct {
-		last func(*lab)
+		last func(*enginetest.Lab)
 		want string
 	}{
 		"nack":    {nack("second"), "second"},
 		"no text": {nack(""), "first"},
 		"unsafe":  {nack("a\n\x1b[2J\xff\u009b"), "a  [2J\uFFFD "},
-		"long":    {nack("x" + strings.Repeat("é", MaxError) + "y"), "x" + kept + "…" + kept + "y"},
-		"expiry":  {func(l *lab) { l.mustConsume("t"); l.sleep(time.Minute) }, "first"},
-		"reject":  {func(l *lab) { l.apply(l.mustConsume("t"), private.Action{Op: private.OpReject, Error: "bad"}) }, "bad"},
-		"restart, then a lower limit": {func(l *lab) {
-			l.close()
-			l.mustBoot()
-			l.apply(l.mustConsume("t"), private.Action{Op: private.OpRelease})
-			l.call(func(e *core) {
-				_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: new(1)})
-				require.NoError(l.t, err)
+		"long":    {nack("x" + strings.Repeat("é", engine.MaxError) + "y"), "x" + kept + "…" + kept + "y"},
+		"expiry":  {func(l *enginetest.Lab) { l.MustConsume("t"); l.Sleep(time.Minute) }, "first"},
+		"reject": {func(l *enginetest.Lab) {
+			l.Apply(l.MustConsume("t"), private.Action{Op: private.OpReject, Error: "bad"})
+		}, "bad"},
+		"restart, then a lower limit": {func(l *enginetest.Lab) {
+			l.Close()
+			l.MustBoot()
+			l.Apply(l.MustConsume("t"), private.Action{Op: private.OpRelease})
+			l.Call(func(e *engine.Core) {
+				_, err := e.AlterTopic("t", engine.TopicPatch{MaxDeliveries: new(1)})
+				require.NoError(l.T, err)
 			})
 		}, "first"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(l *lab) {
-				l.mustBoot()
-				l.retrying(2)
-				l.produce("t", "a")
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				l.MustBoot()
+				l.CreateRetrying(2)
+				l.Produce("t", "a")
 				nack("first")(l)
 				test.last(l)
-				require.Equal(t, test.want, l.mustConsume("dead").DeadLetter.Error)
+				require.Equal(t, test.want, l.MustConsume("dead").DeadLetter.Error)
 			})
 		})
 	}
@@ -140,63 +144,63 @@ func TestErrorText(t *testing.T) {
 // INV-05: a lease keeps its length if the visibility timeout is raised while its message is read.
 // The difference must not be taken for time that the response has spent on its way.
 func TestRaisedVisibilityRestartsNoLease(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{CacheBytes: 1}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: 30 * time.Second})
-		large := Message{Payload: make([]byte, 512<<10)}
-		l.send(large, large, large)
-		l.sleep(time.Second)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{CacheBytes: 1}))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: 30 * time.Second})
+		large := engine.Message{Payload: make([]byte, 512<<10)}
+		l.ProduceBatch(large, large, large)
+		l.Sleep(time.Second)
 
 		slow := sim.Range{Min: time.Second, Max: time.Second}
-		l.m.SetLatency(sim.Latency{Read: slow, Waits: 1_000_000})
-		var d *Delivery
-		consumed := l.start(func(e *core) {
+		l.Machine.SetLatency(sim.Latency{Read: slow, Waits: 1_000_000})
+		var d *engine.Delivery
+		consumed := l.Start(func(e *engine.Core) {
 			var err error
 			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute, Tentative: true})
 			require.NoError(t, err)
 		})
-		for len(l.reported(func(v Event) bool { _, is := v.(event.Leased); return is })) == 0 {
-			l.sleep(10 * time.Millisecond)
+		for len(l.Reported(func(v engine.Event) bool { _, is := v.(event.Leased); return is })) == 0 {
+			l.Sleep(10 * time.Millisecond)
 		}
-		l.m.SetLatency(sim.Latency{})
-		l.call(func(e *core) {
-			_, err := e.AlterTopic("t", TopicPatch{Visibility: new(time.Hour)})
+		l.Machine.SetLatency(sim.Latency{})
+		l.Call(func(e *engine.Core) {
+			_, err := e.AlterTopic("t", engine.TopicPatch{Visibility: new(time.Hour)})
 			require.NoError(t, err)
 		})
 		require.Nil(t, d, "the read must outlast the change")
 		consumed()
 
-		l.apply(d, private.Action{Op: private.OpConfirm})
-		l.sleep(time.Minute)
-		require.Error(t, l.ack(d))
+		l.Apply(d, private.Action{Op: private.OpConfirm})
+		l.Sleep(time.Minute)
+		require.Error(t, l.Ack(d))
 	})
 }
 
 // RTY-08: the time that a slow response takes is not taken from the consumer's lease.
 func TestLateConfirmationRestartsTheLease(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(Message{Payload: []byte("job")})
-		var d *Delivery
-		l.call(func(e *core) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.ProduceBatch(engine.Message{Payload: []byte("job")})
+		var d *engine.Delivery
+		l.Call(func(e *engine.Core) {
 			var err error
 			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: 10 * time.Second, Tentative: true})
 			require.NoError(t, err)
 		})
-		l.sleep(8 * time.Second)
-		l.apply(d, private.Action{Op: private.OpConfirm})
-		l.sleep(9 * time.Second)
-		l.apply(d, private.Action{Op: private.OpConfirm}) // only the first one restarts it
-		l.apply(l.consumeAfter(l.w.Now(), 900*time.Millisecond), private.Action{Op: private.OpNack})
+		l.Sleep(8 * time.Second)
+		l.Apply(d, private.Action{Op: private.OpConfirm})
+		l.Sleep(9 * time.Second)
+		l.Apply(d, private.Action{Op: private.OpConfirm}) // only the first one restarts it
+		l.Apply(l.ConsumeAfter(l.World.Now(), 900*time.Millisecond), private.Action{Op: private.OpNack})
 
-		l.call(func(e *core) { // a prompt one restarts nothing
+		l.Call(func(e *engine.Core) { // a prompt one restarts nothing
 			var err error
 			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Visibility: 10 * time.Second, Tentative: true})
 			require.NoError(t, err)
 		})
-		l.sleep(3 * time.Second)
-		l.apply(d, private.Action{Op: private.OpConfirm})
-		l.consumeAfter(l.w.Now(), 6900*time.Millisecond)
+		l.Sleep(3 * time.Second)
+		l.Apply(d, private.Action{Op: private.OpConfirm})
+		l.ConsumeAfter(l.World.Now(), 6900*time.Millisecond)
 	})
 }

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"fmt"
@@ -8,48 +8,50 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/private"
+	"narad/sim/enginetest"
 )
 
 var holdOnT = private.Hold{User: "ann", ID: "1", Topics: []string{"u", "t"}}
 
 // withAckedMessages runs a test on the topic t, in which work produces and acks messages of 1 KiB.
 // It does so twice: where the reclaimer removes them, and where it can only compact them.
-func withAckedMessages(t *testing.T, spec TopicSpec, test func(l *lab, work func(count int))) {
+func withAckedMessages(t *testing.T, spec engine.TopicSpec, test func(l *enginetest.Lab, work func(count int))) {
 	for _, isPinned := range []bool{false, true} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
 			spec.Name, spec.Partitions, spec.Tracked, spec.DeleteAcked = "t", 1, true, true
-			l.topic(spec)
+			l.CreateTopic(spec)
 			if isPinned {
-				l.send(Message{Topic: "t", Payload: []byte("later"), Delay: time.Hour})
+				l.ProduceBatch(engine.Message{Topic: "t", Payload: []byte("later"), Delay: time.Hour})
 			}
 			test(l, func(count int) {
 				for range count {
-					require.NoError(t, l.tryProduce("t"))
-					require.NoError(t, l.ack(l.mustConsume("t")))
+					require.NoError(t, tryProduce(l, "t"))
+					require.NoError(t, l.Ack(l.MustConsume("t")))
 				}
 			})
 		})
 	}
 }
 
-func (l *lab) hold(h private.Hold) { l.call(func(e *core) { e.Hold(h) }) }
+func hold(l *enginetest.Lab, h private.Hold) { l.Call(func(e *engine.Core) { e.Hold(h) }) }
 
 // keepHolding renews a hold for longer than the reclaimer needs to free anything.
-func (l *lab) keepHolding(h private.Hold) {
+func keepHolding(l *enginetest.Lab, h private.Hold) {
 	for range 4 {
-		l.hold(h)
-		l.sleep(private.HoldTime - time.Second)
+		hold(l, h)
+		l.Sleep(private.HoldTime - time.Second)
 	}
 }
 
 // storedKibibytes counts the messages of work that t still has.
-func (l *lab) storedKibibytes() (count int) {
-	l.call(func(e *core) {
+func storedKibibytes(l *enginetest.Lab) (count int) {
+	l.Call(func(e *engine.Core) {
 		q := private.ListQuery{End: math.MaxInt64, Limit: private.MaxNamed, Settled: true}
-		page, err := e.ListOpen(l.first().Address(), q)
-		require.NoError(l.t, err)
+		page, err := e.ListOpen(firstPartition(l).Address(), q)
+		require.NoError(l.T, err)
 		for _, m := range page.Messages {
 			count += m.Size >> 10
 		}
@@ -58,78 +60,78 @@ func (l *lab) storedKibibytes() (count int) {
 }
 
 func TestHoldKeepsAckedMessagesUntilItEnds(t *testing.T) { // RCL-10
-	for name, end := range map[string]func(*lab){
-		"lapses":   func(l *lab) { l.sleep(private.HoldTime) },
-		"released": func(l *lab) { l.hold(private.Hold{User: "ann", ID: "1"}) },
-		"displaced": func(l *lab) {
+	for name, end := range map[string]func(*enginetest.Lab){
+		"lapses":   func(l *enginetest.Lab) { l.Sleep(private.HoldTime) },
+		"released": func(l *enginetest.Lab) { hold(l, private.Hold{User: "ann", ID: "1"}) },
+		"displaced": func(l *enginetest.Lab) {
 			for i := range 16 {
-				l.hold(private.Hold{User: "ann", ID: fmt.Sprint("new-", i), Topics: []string{"u"}})
+				hold(l, private.Hold{User: "ann", ID: fmt.Sprint("new-", i), Topics: []string{"u"}})
 			}
 		},
 	} {
-		withAckedMessages(t, TopicSpec{}, func(l *lab, work func(int)) {
-			l.hold(holdOnT)
+		withAckedMessages(t, engine.TopicSpec{}, func(l *enginetest.Lab, work func(int)) {
+			hold(l, holdOnT)
 			work(100)
-			l.keepHolding(holdOnT)
-			l.hold(holdOnT)
+			keepHolding(l, holdOnT)
+			hold(l, holdOnT)
 			for i := range 20 { // another user can end no hold of ann's
-				l.hold(private.Hold{User: "bob", ID: fmt.Sprint(i), Topics: []string{"u"}})
+				hold(l, private.Hold{User: "bob", ID: fmt.Sprint(i), Topics: []string{"u"}})
 			}
-			l.sleep(private.HoldTime - time.Second)
-			require.Equal(t, 100, l.storedKibibytes())
-			require.Equal(t, private.PinBackup, l.first().View().Pin.By)
+			l.Sleep(private.HoldTime - time.Second)
+			require.Equal(t, 100, storedKibibytes(l))
+			require.Equal(t, private.PinBackup, firstPartition(l).View().Pin.By)
 
-			l.hold(holdOnT)
+			hold(l, holdOnT)
 			end(l)
-			l.sleep(8 * time.Second)
-			require.Zero(t, l.storedKibibytes(), name)
+			l.Sleep(8 * time.Second)
+			require.Zero(t, storedKibibytes(l), name)
 		})
 	}
 }
 
 func TestHoldMakesNoTopicFull(t *testing.T) { // RCL-10
-	withAckedMessages(t, TopicSpec{MaxSizeBytes: 4 * testMaxSize}, func(l *lab, work func(int)) {
+	withAckedMessages(t, engine.TopicSpec{MaxSizeBytes: 4 * testMaxSize}, func(l *enginetest.Lab, work func(int)) {
 		for range 30 {
-			l.hold(private.Hold{All: true})
+			hold(l, private.Hold{All: true})
 			work(20)
-			l.sleep(2 * time.Second)
+			l.Sleep(2 * time.Second)
 		}
-		require.Equal(t, 600, l.storedKibibytes())
-		l.hold(private.Hold{})
+		require.Equal(t, 600, storedKibibytes(l))
+		hold(l, private.Hold{})
 		for range 40 {
 			work(1)
-			l.sleep(250 * time.Millisecond)
+			l.Sleep(250 * time.Millisecond)
 		}
-		require.Less(t, l.storedKibibytes(), 256)
+		require.Less(t, storedKibibytes(l), 256)
 	})
 }
 
 func TestHoldYieldsToAFullDisk(t *testing.T) { // RCL-10
-	inWorld(t, func(l *lab) {
-		l.m.Disk().SetCapacity(64 * mib)
-		require.NoError(t, l.boot(Options{SegmentBytes: mib, WALSegmentBytes: mib}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
-		l.hold(holdOnT)
-		require.NoError(t, l.tryProduce("t"))
-		l.ackAll("t", 1)
-		l.keepHolding(holdOnT)
-		require.Equal(t, 1, l.storedKibibytes())
-		l.fill()
-		l.keepHolding(holdOnT)
-		require.Zero(t, l.storedKibibytes())
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.Machine.Disk().SetCapacity(64 * enginetest.MiB)
+		require.NoError(t, l.Boot(engine.Options{SegmentBytes: enginetest.MiB, WALSegmentBytes: enginetest.MiB}))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+		hold(l, holdOnT)
+		require.NoError(t, tryProduce(l, "t"))
+		ackAll(l, "t", 1)
+		keepHolding(l, holdOnT)
+		require.Equal(t, 1, storedKibibytes(l))
+		l.FillDisk()
+		keepHolding(l, holdOnT)
+		require.Zero(t, storedKibibytes(l))
 	})
 }
 
 func TestStoredListNamesItsVacantOffsets(t *testing.T) { // MSG-07
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		for _, id := range []string{"a", "a", "b"} {
-			l.send(Message{Topic: "t", ID: id, Payload: []byte(id)})
+			l.ProduceBatch(engine.Message{Topic: "t", ID: id, Payload: []byte(id)})
 		}
-		l.sleep(time.Second)
-		l.call(func(e *core) {
-			at := l.first().Address()
+		l.Sleep(time.Second)
+		l.Call(func(e *engine.Core) {
+			at := firstPartition(l).Address()
 			q := private.ListQuery{End: math.MaxInt64, Limit: 10, Settled: true, Vacancies: true}
 			page, err := e.ListOpen(at, q)
 			require.NoError(t, err)

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"slices"
@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
@@ -20,47 +21,48 @@ import (
 	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
-func (s *moveSource) requireHalted() {
-	s.requireNoLease("t")
-	s.call(func(e *core) {
-		require.True(s.t, e.Halted(s.at))
-		require.ErrorIs(s.t, s.commit(0), private.ErrFrozen)
-		_, err := e.topics["t"].destinations()[0].Commit([]segment.Record{{Payload: []byte("m")}})
-		require.ErrorIs(s.t, err, dispatch.ErrLater, "the dispatcher must not reroute")
-		require.Zero(s.t, e.topics["t"].Available())
+func requireHalted(s *enginetest.MoveSource) {
+	s.RequireNoLease("t")
+	s.Call(func(e *engine.Core) {
+		require.True(s.T, e.Halted(s.At))
+		require.ErrorIs(s.T, s.Commit(0), private.ErrFrozen)
+		_, err := e.TopicsByName()["t"].Destinations()[0].Commit([]segment.Record{{Payload: []byte("m")}})
+		require.ErrorIs(s.T, err, dispatch.ErrLater, "the dispatcher must not reroute")
+		require.Zero(s.T, e.TopicsByName()["t"].Available())
 	})
 }
 
 // An offered partition stops for the rest of its epoch when its permit expires or its owner
 // restarts, because the target may have been promoted.
 func TestOfferedPartitionStops(t *testing.T) {
-	inMove(t, false, func(s *moveSource) {
-		s.call(func(e *core) {
-			require.NoError(t, e.Offer(s.at, e.env.Now().Add(time.Second)))
-			require.NoError(t, s.commit(s.at.Epoch))
-			e.env.Sleep(time.Second)
-			require.NoError(t, e.Offer(s.at, env.Forever))
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
+		s.Call(func(e *engine.Core) {
+			require.NoError(t, e.Offer(s.At, e.Env().Now().Add(time.Second)))
+			require.NoError(t, s.Commit(s.At.Epoch))
+			e.Env().Sleep(time.Second)
+			require.NoError(t, e.Offer(s.At, env.Forever))
 		})
-		s.topic(TopicSpec{Name: "other", Partitions: 1}) // any change makes the reconciler look again
-		s.requireHalted()
-		s.m.PowerLoss()
-		s.up()
-		s.requireHalted()
+		s.CreateTopic(engine.TopicSpec{Name: "other", Partitions: 1}) // any change makes the reconciler look again
+		requireHalted(s)
+		s.Machine.PowerLoss()
+		s.Up()
+		requireHalted(s)
 
-		s.decide(metastore.CancelMove(s.at))
-		s.call(func(e *core) {
-			require.ErrorIs(t, e.Offer(s.at, 0), private.ErrElsewhere)
-			require.ErrorIs(t, e.StopServing(s.at, 0), private.ErrElsewhere)
-			require.ErrorIs(t, s.commit(s.at.Epoch), private.ErrElsewhere)
-			require.NoError(t, s.commit(0))
-			_, _, err := e.Manifest(s.at)
+		s.Decide(metastore.CancelMove(s.At))
+		s.Call(func(e *engine.Core) {
+			require.ErrorIs(t, e.Offer(s.At, 0), private.ErrElsewhere)
+			require.ErrorIs(t, e.StopServing(s.At, 0), private.ErrElsewhere)
+			require.ErrorIs(t, s.Commit(s.At.Epoch), private.ErrElsewhere)
+			require.NoError(t, s.Commit(0))
+			_, _, err := e.Manifest(s.At)
 			require.ErrorIs(t, err, private.ErrElsewhere)
 		})
-		s.m.PowerLoss()
-		s.up()
-		s.mustConsume("t")
+		s.Machine.PowerLoss()
+		s.Up()
+		s.MustConsume("t")
 	})
 }
 
@@ -69,18 +71,18 @@ func TestOfferedPartitionStops(t *testing.T) {
 func TestSealDrainsAPartition(t *testing.T) {
 	const grace = 2 * time.Second
 	for _, acked := range []bool{true, false} {
-		inMove(t, acked, func(s *moveSource) {
-			d, start := s.mustConsume("t"), s.w.Now()
-			sealed := s.start(func(e *core) { require.NoError(t, e.StopServing(s.at, grace)) })
-			s.sleep(grace / 4)
-			if s.requireHalted(); acked {
-				require.NoError(t, s.ack(d))
+		enginetest.RunMove(t, acked, func(s *enginetest.MoveSource) {
+			d, start := s.MustConsume("t"), s.World.Now()
+			sealed := s.Start(func(e *engine.Core) { require.NoError(t, e.StopServing(s.At, grace)) })
+			s.Sleep(grace / 4)
+			if requireHalted(s); acked {
+				require.NoError(t, s.Ack(d))
 			}
 			sealed()
-			require.Equal(t, acked, s.since(start) < grace)
-			require.Less(t, s.since(start), 2*grace)
-			s.call(func(e *core) {
-				m, _, err := e.Manifest(s.at)
+			require.Equal(t, acked, s.Since(start) < grace)
+			require.Less(t, s.Since(start), 2*grace)
+			s.Call(func(e *engine.Core) {
+				m, _, err := e.Manifest(s.At)
 				require.NoError(t, err)
 				require.True(t, m.Sealed)
 				require.Equal(t, acked, m.Committed == 0)
@@ -88,18 +90,18 @@ func TestSealDrainsAPartition(t *testing.T) {
 			})
 		})
 	}
-	inMove(t, false, func(s *moveSource) {
-		s.setSyncTime(100 * time.Millisecond)
-		s.start(func(*core) { require.NoError(t, s.commit(0)) })
-		s.sleep(time.Millisecond)
-		s.call(func(e *core) {
-			start := e.env.Now()
-			require.NoError(t, e.StopServing(s.at, 0))
-			require.GreaterOrEqual(t, e.env.Now().Sub(start), 50*time.Millisecond)
-			s.m.AimFault(sim.FailEIO, sim.OpOpen, named("p00000"))
-			_, _, err := e.Manifest(s.at)
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
+		s.SetSyncTime(100 * time.Millisecond)
+		s.Start(func(*engine.Core) { require.NoError(t, s.Commit(0)) })
+		s.Sleep(time.Millisecond)
+		s.Call(func(e *engine.Core) {
+			start := e.Env().Now()
+			require.NoError(t, e.StopServing(s.At, 0))
+			require.GreaterOrEqual(t, e.Env().Now().Sub(start), 50*time.Millisecond)
+			s.Machine.AimFault(sim.FailEIO, sim.OpOpen, enginetest.HasSuffix("p00000"))
+			_, _, err := e.Manifest(s.At)
 			require.Error(t, err)
-			m, _, err := e.Manifest(s.at)
+			m, _, err := e.Manifest(s.At)
 			require.NoError(t, err)
 			require.EqualValues(t, 4, m.End)
 		})
@@ -109,41 +111,41 @@ func TestSealDrainsAPartition(t *testing.T) {
 // MOV-07: a partition that is taken away unsealed keeps its last acks for the reingestion. No copy
 // arrives in its topic while its directory is still in the way.
 func TestDepartedPartitionSavesItsAcks(t *testing.T) {
-	inMove(t, false, func(s *moveSource) { s.decide(metastore.Flip(s.at)) }) // it has none
-	inMove(t, false, func(s *moveSource) {                                   // it cannot
-		s.mustConsume("t")
-		s.hide("topics/t/p00000")
-		s.decide(metastore.Flip(s.at))
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) { s.Decide(metastore.Flip(s.At)) }) // it has none
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {                                   // it cannot
+		s.MustConsume("t")
+		s.Hide("topics/t/p00000")
+		s.Decide(metastore.Flip(s.At))
 	})
-	inMove(t, false, func(s *moveSource) {
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
 		inTopic := func() (err error) {
-			s.call(func(e *core) { err = e.InTopic(s.at, func(vfs.Dir) error { return nil }) })
+			s.Call(func(e *engine.Core) { err = e.InTopic(s.At, func(vfs.Dir) error { return nil }) })
 			return err
 		}
-		s.c.metaErr = metastore.ErrNoLeader
-		s.m.CrashProcess()
-		s.up()
-		require.ErrorIs(t, inTopic(), ErrNotPlaced, "its metastore may be behind")
-		s.c.metaErr = nil
-		s.sleep(time.Second)
+		s.Trio.MetaErr = metastore.ErrNoLeader
+		s.Machine.CrashProcess()
+		s.Up()
+		require.ErrorIs(t, inTopic(), engine.ErrNotPlaced, "its metastore may be behind")
+		s.Trio.MetaErr = nil
+		s.Sleep(time.Second)
 		require.NoError(t, inTopic())
-		d := s.mustConsume("t")
-		s.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: func(path string) bool {
+		d := s.MustConsume("t")
+		s.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: func(path string) bool {
 			return !strings.Contains(path, "/consumer.")
 		}})
-		require.NoError(t, s.ack(d))
-		s.decide(metastore.Flip(s.at))
-		require.Equal(t, 1, count[event.PartitionLeft](s.lab))
-		require.ErrorIs(t, inTopic(), ErrNotPlaced)
-		s.call(func(e *core) {
-			require.ErrorIs(t, s.commit(0), private.ErrElsewhere)
-			require.ErrorIs(t, e.StopServing(s.at, 0), private.ErrElsewhere)
+		require.NoError(t, s.Ack(d))
+		s.Decide(metastore.Flip(s.At))
+		require.Equal(t, 1, enginetest.Count[event.PartitionLeft](s.Lab))
+		require.ErrorIs(t, inTopic(), engine.ErrNotPlaced)
+		s.Call(func(e *engine.Core) {
+			require.ErrorIs(t, s.Commit(0), private.ErrElsewhere)
+			require.ErrorIs(t, e.StopServing(s.At, 0), private.ErrElsewhere)
 		})
-		state, _, err := committer.Recover(s.partitionDir(), identityOf(s.partition()), 3)
+		state, _, err := committer.Recover(s.PartitionDir(), identityOf(firstPartition(s.Lab)), 3)
 		require.NoError(t, err)
 		require.EqualValues(t, 0, state.Committed)
-		s.m.ClearFaults()
-		s.sleep(2 * topicdir.Retry)
+		s.Machine.ClearFaults()
+		s.Sleep(2 * topicdir.Retry)
 		require.NoError(t, inTopic())
 	})
 }
@@ -151,21 +153,21 @@ func TestDepartedPartitionSavesItsAcks(t *testing.T) {
 // MOV-04: a restarted source keeps even a run that its journal no longer names, because the
 // target's manifest may.
 func TestRestartedSourceKeepsItsRuns(t *testing.T) {
-	inMove(t, true, func(s *moveSource) {
-		s.sleep(time.Second)
-		require.NoError(t, s.ack(s.mustConsume("t")))
-		s.call(func(e *core) { require.NoError(t, e.Offer(s.at, e.env.Now().Add(time.Hour))) })
-		s.sleep(time.Second)
+	enginetest.RunMove(t, true, func(s *enginetest.MoveSource) {
+		s.Sleep(time.Second)
+		require.NoError(t, s.Ack(s.MustConsume("t")))
+		s.Call(func(e *engine.Core) { require.NoError(t, e.Offer(s.At, e.Env().Now().Add(time.Hour))) })
+		s.Sleep(time.Second)
 		spent := ledger.Run{ID: 7}.Name()
-		s.editPartition(func(dir vfs.Dir) error {
+		s.EditPartition(func(dir vfs.Dir) error {
 			_, err := dir.Create(spent)
 			return err
 		})
 		for range 2 { // the first start opens the ledger, and the second finds it idle
-			s.m.CrashProcess()
-			s.up()
-			s.sleep(time.Second)
-			require.Contains(t, s.partitionFiles(), spent)
+			s.Machine.CrashProcess()
+			s.Up()
+			s.Sleep(time.Second)
+			require.Contains(t, s.PartitionFiles(), spent)
 		}
 	})
 }
@@ -174,38 +176,38 @@ func TestRestartedSourceKeepsItsRuns(t *testing.T) {
 // owner's metastore knows that the topic is tracked.
 func TestLedgerIsCutAheadOfTheMetastore(t *testing.T) {
 	for _, faults := range []int{0, 1} {
-		inMove(t, false, func(s *moveSource) {
-			stale := s.c.meta
-			s.alter("t", TopicPatch{Tracked: new(true)})
+		enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
+			stale := s.Trio.Meta
+			s.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 			for range 3 {
-				require.NoError(t, s.ack(s.mustConsume("t")))
+				require.NoError(t, s.Ack(s.MustConsume("t")))
 			}
-			s.sleep(3 * time.Second)
-			s.m.CrashProcess()
-			s.editPartition(func(dir vfs.Dir) error {
+			s.Sleep(3 * time.Second)
+			s.Machine.CrashProcess()
+			s.EditPartition(func(dir vfs.Dir) error {
 				_ = dir.Remove(segment.BoundsFile) // if it has one
 				return dir.Remove(segment.File{}.Name())
 			})
 			for range faults {
-				s.m.AimFault(sim.FailEIO, sim.OpAny, named(firstJournal))
+				s.Machine.AimFault(sim.FailEIO, sim.OpAny, enginetest.HasSuffix(enginetest.FirstJournal))
 			}
-			current := s.c.meta
-			s.c.meta, s.staleMeta = stale, true
-			s.up()
-			s.sleep(time.Second)
-			s.c.meta = current
-			for committed := 0; committed < 3; s.sleep(time.Second) {
-				s.call(func(*core) {
-					if s.commit(0) == nil {
+			current := s.Trio.Meta
+			s.Trio.Meta, s.StaleMeta = stale, true
+			s.Up()
+			s.Sleep(time.Second)
+			s.Trio.Meta = current
+			for committed := 0; committed < 3; s.Sleep(time.Second) {
+				s.Call(func(*engine.Core) {
+					if s.Commit(0) == nil {
 						committed++
 					}
 				})
 			}
-			require.False(t, s.engine.IsTracked("t"))
-			s.staleMeta = false
-			s.sleep(time.Second)
+			require.False(t, s.Engine.IsTracked("t"))
+			s.StaleMeta = false
+			s.Sleep(time.Second)
 			for offset := range 3 {
-				require.EqualValues(t, offset, s.mustConsume("t").Offset)
+				require.EqualValues(t, offset, s.MustConsume("t").Offset)
 			}
 		})
 	}
@@ -213,11 +215,11 @@ func TestLedgerIsCutAheadOfTheMetastore(t *testing.T) {
 
 // RTY-10: a node whose membership has lapsed may not know that the destination is gone.
 func TestLapsedMemberRedrivesNothing(t *testing.T) {
-	inMove(t, true, func(s *moveSource) {
-		s.topic(TopicSpec{Name: "other", Partitions: 1, Tracked: true})
-		s.lapsed = true
-		s.call(func(e *core) {
-			result, err := e.Redrive(RedriveRequest{Topic: "t", To: "other"})
+	enginetest.RunMove(t, true, func(s *enginetest.MoveSource) {
+		s.CreateTopic(engine.TopicSpec{Name: "other", Partitions: 1, Tracked: true})
+		s.Lapsed = true
+		s.Call(func(e *engine.Core) {
+			result, err := e.Redrive(engine.RedriveRequest{Topic: "t", To: "other"})
 			require.ErrorIs(t, err, partition.ErrUnconfirmedMember)
 			require.Zero(t, result.Moved)
 		})
@@ -226,21 +228,21 @@ func TestLapsedMemberRedrivesNothing(t *testing.T) {
 
 // No copy arrives in a topic until its directory and its list exist.
 func TestCopyWaitsForItsTopicDirectory(t *testing.T) {
-	inMove(t, false, func(s *moveSource) {
-		other := s.c.nodes[slices.IndexFunc(s.c.nodes, func(n *peer) bool { return n != s.peer })]
-		s.hide(topicdir.ListDir)
-		other.topic(TopicSpec{Name: "u", Partitions: 3})
-		s.sleep(time.Second)
-		info, _ := s.c.meta.Topic("u")
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
+		other := s.Trio.Nodes[slices.IndexFunc(s.Trio.Nodes, func(n *enginetest.Peer) bool { return n != s.Peer })]
+		s.Hide(topicdir.ListDir)
+		other.CreateTopic(engine.TopicSpec{Name: "u", Partitions: 3})
+		s.Sleep(time.Second)
+		info, _ := s.Trio.Meta.Topic("u")
 		at := metastore.PartitionEpoch{Topic: "u", Incarnation: info.ID}
-		s.call(func(e *core) { require.ErrorIs(t, e.InTopic(at, nil), ErrNotPlaced) })
+		s.Call(func(e *engine.Core) { require.ErrorIs(t, e.InTopic(at, nil), engine.ErrNotPlaced) })
 
-		s.m.ClearFaults()
-		s.m.CrashProcess()
-		s.hide("topics/t")
-		s.up()
-		s.sleep(time.Second)
-		s.call(func(e *core) { require.ErrorIs(t, e.InTopic(s.at, nil), ErrNotPlaced) })
+		s.Machine.ClearFaults()
+		s.Machine.CrashProcess()
+		s.Hide("topics/t")
+		s.Up()
+		s.Sleep(time.Second)
+		s.Call(func(e *engine.Core) { require.ErrorIs(t, e.InTopic(s.At, nil), engine.ErrNotPlaced) })
 	})
 }
 
@@ -248,37 +250,37 @@ func TestCopyWaitsForItsTopicDirectory(t *testing.T) {
 // that never got that far is no excuse.
 func TestSealCostsNoDelivery(t *testing.T) {
 	for _, sealed := range []bool{true, false} {
-		inMove(t, true, func(s *moveSource) {
-			s.topic(TopicSpec{Name: "dead", Tracked: true})
-			s.alter("t", TopicPatch{
+		enginetest.RunMove(t, true, func(s *enginetest.MoveSource) {
+			s.CreateTopic(engine.TopicSpec{Name: "dead", Tracked: true})
+			s.AlterTopic("t", engine.TopicPatch{
 				Visibility: new(time.Second), MaxDeliveries: new(1), DeadLetterTopic: new("dead"),
 			})
-			if s.mustConsume("t"); sealed {
-				s.call(func(e *core) { require.NoError(t, e.StopServing(s.at, 0)) })
+			if s.MustConsume("t"); sealed {
+				s.Call(func(e *engine.Core) { require.NoError(t, e.StopServing(s.At, 0)) })
 			}
-			s.decide(metastore.CancelMove(s.at))
-			s.sleep(3 * time.Second)
-			require.Equal(t, sealed, len(s.all("t")) == 3)
+			s.Decide(metastore.CancelMove(s.At))
+			s.Sleep(3 * time.Second)
+			require.Equal(t, sealed, len(s.Drain("t")) == 3)
 		})
 	}
 }
 
 // A purge overtakes a move that waits for the directory, which is then the successor's.
 func TestNoCopyArrivesInASuccessor(t *testing.T) {
-	inMove(t, false, func(s *moveSource) {
-		other := s.c.nodes[slices.IndexFunc(s.c.nodes, func(n *peer) bool { return n != s.peer })]
-		s.m.SetFaults(sim.FaultPlan{ // so that the old list stays
-			MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: contains(topicdir.ListDir),
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
+		other := s.Trio.Nodes[slices.IndexFunc(s.Trio.Nodes, func(n *enginetest.Peer) bool { return n != s.Peer })]
+		s.Machine.SetFaults(sim.FaultPlan{ // so that the old list stays
+			MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: enginetest.Contains(topicdir.ListDir),
 		})
-		s.holdChanges(3 * time.Second)
-		s.call(func(e *core) { e.reconciler.loop.Wake() })
-		s.sleep(time.Second)
-		copied := s.start(func(e *core) {
-			err := e.InTopic(s.at, func(vfs.Dir) error { return nil })
-			require.ErrorIs(t, err, ErrNotPlaced)
+		holdChanges(s.Lab, 3*time.Second)
+		s.Call(func(e *engine.Core) { e.WakeReconciler() })
+		s.Sleep(time.Second)
+		copied := s.Start(func(e *engine.Core) {
+			err := e.InTopic(s.At, func(vfs.Dir) error { return nil })
+			require.ErrorIs(t, err, engine.ErrNotPlaced)
 		})
-		s.sleep(time.Second)
-		other.purge("t")
+		s.Sleep(time.Second)
+		other.PurgeTopic("t")
 		copied()
 	})
 }

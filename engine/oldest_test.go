@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"cmp"
@@ -10,16 +10,18 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/private"
+	"narad/sim/enginetest"
 )
 
 // receiveAll consumes n messages of "t" in batches of count, and returns their payloads.
-func receiveAll(l *lab, n, count int) (got []string) {
-	l.call(func(e *core) {
+func receiveAll(l *enginetest.Lab, n, count int) (got []string) {
+	l.Call(func(e *engine.Core) {
 		for len(got) < n {
 			ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Wait: time.Minute}, count, nil)
-			require.NoError(l.t, err)
+			require.NoError(l.T, err)
 			for _, d := range ds {
 				got = append(got, string(d.Payload))
 			}
@@ -32,20 +34,20 @@ func receiveAll(l *lab, n, count int) (got []string) {
 func TestIdleQueueDeliversInTheOrderSent(t *testing.T) {
 	for name, c := range map[string]struct {
 		keyed bool
-		then  func(*lab)
+		then  func(*enginetest.Lab)
 	}{
-		"at once":              {then: func(*lab) {}},
-		"with keys":            {keyed: true, then: func(l *lab) { l.sleep(time.Second) }},
-		"after being unloaded": {keyed: true, then: func(l *lab) { l.sleep(time.Minute) }},
+		"at once":              {then: func(*enginetest.Lab) {}},
+		"with keys":            {keyed: true, then: func(l *enginetest.Lab) { l.Sleep(time.Second) }},
+		"after being unloaded": {keyed: true, then: func(l *enginetest.Lab) { l.Sleep(time.Minute) }},
 	} {
 		for _, count := range []int{1, 7} {
 			t.Run(fmt.Sprint(name, " by ", count), func(t *testing.T) {
-				inWorld(t, func(l *lab) {
-					require.NoError(t, l.boot(Options{IdleAfter: 10 * time.Second}))
-					l.topic(TopicSpec{Name: "t", Partitions: 3, Tracked: true})
+				enginetest.Run(t, func(l *enginetest.Lab) {
+					require.NoError(t, l.Boot(engine.Options{IdleAfter: 10 * time.Second}))
+					l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 3, Tracked: true})
 					var want []string
 					for i := range 20 {
-						batch := make([]Message, 1+i%3)
+						batch := make([]engine.Message, 1+i%3)
 						for j := range batch {
 							batch[j].Payload = []byte(strconv.Itoa(len(want)))
 							if c.keyed {
@@ -53,7 +55,7 @@ func TestIdleQueueDeliversInTheOrderSent(t *testing.T) {
 							}
 							want = append(want, string(batch[j].Payload))
 						}
-						l.call(func(e *core) { require.NoError(t, e.ProduceBatch("t", batch)) })
+						l.Call(func(e *engine.Core) { require.NoError(t, e.ProduceBatch("t", batch)) })
 					}
 					c.then(l)
 					require.Equal(t, want, receiveAll(l, len(want), count))
@@ -66,16 +68,16 @@ func TestIdleQueueDeliversInTheOrderSent(t *testing.T) {
 // a batch stays together, but not beyond what its partition can lease at once.
 func TestPartitionsTakeTurns(t *testing.T) {
 	for maxInFlight, want := range map[int][]int64{100: {0, 0, 12}, 4: {4, 4, 4}} {
-		inWorld(t, func(l *lab) {
-			require.NoError(t, l.boot(Options{}))
-			l.topic(TopicSpec{Name: "t", Partitions: 3, MaxInFlight: maxInFlight})
-			batch := make([]Message, 12)
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			require.NoError(t, l.Boot(engine.Options{}))
+			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 3, MaxInFlight: maxInFlight})
+			batch := make([]engine.Message, 12)
 			for i := range batch {
 				batch[i].Payload = []byte("x")
 			}
-			l.call(func(e *core) { require.NoError(t, e.ProduceBatch("t", batch)) })
-			l.sleep(time.Second)
-			l.call(func(e *core) {
+			l.Call(func(e *engine.Core) { require.NoError(t, e.ProduceBatch("t", batch)) })
+			l.Sleep(time.Second)
+			l.Call(func(e *engine.Core) {
 				stats, err := e.Stats("t")
 				require.NoError(t, err)
 				require.ElementsMatch(t, want,
@@ -87,43 +89,43 @@ func TestPartitionsTakeTurns(t *testing.T) {
 
 // a busy topic's turns are long while the node is loaded, and only then.
 func TestTurnsUnderLoad(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "load", Partitions: 48})
-		l.topic(TopicSpec{Name: "t", Partitions: 3})
-		var load []Message
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "load", Partitions: 48})
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 3})
+		var load []engine.Message
 		for i := range int32(48) {
-			load = append(load, Message{Partition: Pin(i), Payload: []byte("x")})
+			load = append(load, engine.Message{Partition: engine.Pin(i), Payload: []byte("x")})
 		}
-		l.call(func(e *core) {
-			loading, loader := true, e.env.NewGroup()
+		l.Call(func(e *engine.Core) {
+			loading, loader := true, e.Env().NewGroup()
 			loader.Go("load", func() {
-				for ; loading; e.env.Sleep(10 * time.Millisecond) {
+				for ; loading; e.Env().Sleep(10 * time.Millisecond) {
 					require.NoError(t, e.ProduceBatch("load", load))
 				}
 			})
 			longestTurn := func(producers, messages int, gap time.Duration) (longest int) {
-				e.env.Sleep(500 * time.Millisecond)
-				require.Equal(t, loading, e.dispatcher.IsLoaded())
-				l.events = nil
-				group := e.env.NewGroup()
+				e.Env().Sleep(500 * time.Millisecond)
+				require.Equal(t, loading, e.Dispatcher().IsLoaded())
+				l.Events = nil
+				group := e.Env().NewGroup()
 				for range producers {
 					group.Go("producer", func() {
 						for range messages {
-							require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
-							e.env.Sleep(gap)
+							require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("x")}))
+							e.Env().Sleep(gap)
 						}
 					})
 				}
 				group.Wait()
 				var accepted []event.Accepted
-				for _, v := range l.events {
+				for _, v := range l.Events {
 					if a, ok := v.(event.Accepted); ok && a.Key.Topic == "t" {
 						accepted = append(accepted, a)
 					}
 				}
 				slices.SortFunc(accepted, func(a, b event.Accepted) int { return cmp.Compare(a.Seq, b.Seq) })
-				var last Key
+				var last engine.Key
 				turn := 0
 				for _, a := range accepted {
 					if a.Key != last {
@@ -145,15 +147,15 @@ func TestTurnsUnderLoad(t *testing.T) {
 }
 
 func TestAlternatingBatchesAreSpread(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{}))
-		l.topic(TopicSpec{Name: "t", Partitions: 2})
-		batch := slices.Repeat([]Message{{Payload: []byte("x")}}, 9)
-		l.call(func(e *core) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{}))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 2})
+		batch := slices.Repeat([]engine.Message{{Payload: []byte("x")}}, 9)
+		l.Call(func(e *engine.Core) {
 			for i := range 400 {
 				require.NoError(t, e.ProduceBatch("t", batch[:1+8*(i%2)]))
 			}
-			e.env.Sleep(time.Second)
+			e.Env().Sleep(time.Second)
 			stats, err := e.Stats("t")
 			require.NoError(t, err)
 			require.InDelta(t, 1000, stats[0].HighWatermark, 300)

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"testing"
@@ -7,12 +7,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/internal/partition"
 	"narad/engine/private"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/record"
+	"narad/sim/enginetest"
 )
 
 // Closed partitions are checked only every few retention rounds.
@@ -21,11 +23,11 @@ func TestColdRetentionInterval(t *testing.T) {
 		interval time.Duration
 		cold     int // out of twelve rounds
 	}{{0, 2}, {time.Minute, 12}, {2*time.Minute + 59*time.Second, 6}, {100 * 365 * 24 * time.Hour, 0}} {
-		inWorld(t, func(l *lab) {
-			require.NoError(t, l.boot(Options{ColdRetentionInterval: c.interval}))
-			l.sleep(12*time.Minute + time.Second)
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			require.NoError(t, l.Boot(engine.Options{ColdRetentionInterval: c.interval}))
+			l.Sleep(12*time.Minute + time.Second)
 			rounds, cold := 0, 0
-			for _, v := range l.events {
+			for _, v := range l.Events {
 				if run, ok := v.(event.RetentionRun); ok {
 					rounds++
 					if run.Cold {
@@ -42,19 +44,19 @@ func TestColdRetentionInterval(t *testing.T) {
 // Consumer state is in the page cache after one tick interval. CFG-02, TIM-04
 func TestTickInterval(t *testing.T) {
 	for _, interval := range []time.Duration{0, 20 * time.Millisecond} {
-		inWorld(t, func(l *lab) {
-			require.NoError(t, l.boot(Options{TickInterval: interval}))
-			l.topic(one(time.Minute))
-			l.produce("t", "x")
-			l.ack(l.mustConsume("t"))
-			l.sleep(2 * time.Second) // a partition's first write follows different timing
-			l.produce("t", "y")
-			d := l.mustConsume("t")
-			l.events = nil
-			l.ack(d)
-			l.sleep(45 * time.Millisecond)
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			require.NoError(t, l.Boot(engine.Options{TickInterval: interval}))
+			l.CreateTopic(enginetest.PlainSpec(time.Minute))
+			l.Produce("t", "x")
+			l.Ack(l.MustConsume("t"))
+			l.Sleep(2 * time.Second) // a partition's first write follows different timing
+			l.Produce("t", "y")
+			d := l.MustConsume("t")
+			l.Events = nil
+			l.Ack(d)
+			l.Sleep(45 * time.Millisecond)
 			written := false
-			for _, v := range l.events {
+			for _, v := range l.Events {
 				if c, ok := v.(event.Consumer); ok {
 					_, is := c.Event.(committer.WindowWritten)
 					written = written || is
@@ -66,7 +68,7 @@ func TestTickInterval(t *testing.T) {
 		})
 	}
 	for _, bad := range []time.Duration{9 * time.Millisecond, 101 * time.Millisecond} {
-		require.ErrorIs(t, Options{TickInterval: bad}.Validate(), ErrInvalid)
+		require.ErrorIs(t, engine.Options{TickInterval: bad}.Validate(), engine.ErrInvalid)
 	}
 }
 
@@ -76,24 +78,24 @@ func TestFixedTimes(t *testing.T) {
 }
 
 func TestCompressionLevelIsChecked(t *testing.T) {
-	require.NoError(t, Options{CompressionLevel: record.LevelBest}.Validate())
-	require.ErrorIs(t, Options{CompressionLevel: record.LevelBest + 1}.Validate(), ErrInvalid)
+	require.NoError(t, engine.Options{CompressionLevel: record.LevelBest}.Validate())
+	require.ErrorIs(t, engine.Options{CompressionLevel: record.LevelBest + 1}.Validate(), engine.ErrInvalid)
 }
 
 // counts is both a Counters and a Listener.
 type counts struct {
-	delivered, bytes, settled map[Key]int
-	events                    []Event
+	delivered, bytes, settled map[engine.Key]int
+	events                    []engine.Event
 }
 
-func (c *counts) Delivered(key Key, messages, bytes int) {
+func (c *counts) Delivered(key engine.Key, messages, bytes int) {
 	c.delivered[key] += messages
 	c.bytes[key] += bytes
 }
 
-func (c *counts) Acked(key Key, _ env.Instant, _ bool) { c.settled[key]++ }
+func (c *counts) Acked(key engine.Key, _ env.Instant, _ bool) { c.settled[key]++ }
 
-func (c *counts) listen(v Event) {
+func (c *counts) listen(v engine.Event) {
 	switch v.(type) {
 	case event.Delivered, event.Acked, event.HandleRefused:
 		c.events = append(c.events, v)
@@ -101,14 +103,14 @@ func (c *counts) listen(v Event) {
 }
 
 func TestCountersNeedNoListener(t *testing.T) {
-	c := &counts{map[Key]int{}, map[Key]int{}, map[Key]int{}, nil}
-	e, err := OpenCore(t.TempDir(), Options{Counters: c})
+	c := &counts{map[engine.Key]int{}, map[engine.Key]int{}, map[engine.Key]int{}, nil}
+	e, err := engine.OpenCore(t.TempDir(), engine.Options{Counters: c})
 	require.NoError(t, err)
 	defer e.Close()
-	_, err = e.CreateTopic(durableSpec)
+	_, err = e.CreateTopic(enginetest.DurableSpec)
 	require.NoError(t, err)
-	next := func() *Delivery {
-		require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
+	next := func() *engine.Delivery {
+		require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("x")}))
 		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 10 * time.Second})
 		require.NoError(t, err)
 		return d
@@ -116,20 +118,20 @@ func TestCountersNeedNoListener(t *testing.T) {
 	require.NoError(t, e.Ack("t", next().Handle))
 	deletion := private.ReceiptAction{Receipt: next().Durable.Receipt, Delete: true}
 	require.NoError(t, e.ApplyReceipt("t", deletion))
-	require.Equal(t, 2, c.settled[Key{Topic: "t"}])
+	require.Equal(t, 2, c.settled[engine.Key{Topic: "t"}])
 }
 
 // Counters see the same totals as the events they replace, which the listener no longer receives.
 func TestCounters(t *testing.T) {
-	c := &counts{map[Key]int{}, map[Key]int{}, map[Key]int{}, nil}
-	e, err := OpenCore(t.TempDir(), Options{Listener: c.listen, Counters: c, Coarse: true})
+	c := &counts{map[engine.Key]int{}, map[engine.Key]int{}, map[engine.Key]int{}, nil}
+	e, err := engine.OpenCore(t.TempDir(), engine.Options{Listener: c.listen, Counters: c, Coarse: true})
 	require.NoError(t, err)
-	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 2})
+	_, err = e.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 2})
 	require.NoError(t, err)
-	want := &counts{map[Key]int{}, map[Key]int{}, map[Key]int{}, nil}
-	see := func(ds ...*Delivery) (handles []inflight.Handle) {
+	want := &counts{map[engine.Key]int{}, map[engine.Key]int{}, map[engine.Key]int{}, nil}
+	see := func(ds ...*engine.Delivery) (handles []inflight.Handle) {
 		for _, d := range ds {
-			key := Key{Topic: "t", Partition: d.Partition}
+			key := engine.Key{Topic: "t", Partition: d.Partition}
 			want.delivered[key]++
 			want.bytes[key] += d.Size()
 			want.settled[key]++
@@ -137,9 +139,9 @@ func TestCounters(t *testing.T) {
 		}
 		return handles
 	}
-	var batch []Message
+	var batch []engine.Message
 	for i := range 20 {
-		batch = append(batch, Message{Partition: Pin(int32(i / 10)), Key: []byte("k"), Payload: make([]byte, 1+i)})
+		batch = append(batch, engine.Message{Partition: engine.Pin(int32(i / 10)), Key: []byte("k"), Payload: make([]byte, 1+i)})
 	}
 	require.NoError(t, e.ProduceBatch("t", batch))
 	for left := 20; left > 3; {
@@ -155,7 +157,7 @@ func TestCounters(t *testing.T) {
 		require.NoError(t, err)
 		see(d)
 		require.NoError(t, e.Ack("t", d.Handle))
-		require.ErrorIs(t, e.Ack("t", d.Handle), ErrLeaseGone)
+		require.ErrorIs(t, e.Ack("t", d.Handle), engine.ErrLeaseGone)
 	}
 	require.NoError(t, e.Close())
 	require.Equal(t, want.delivered, c.delivered)
@@ -167,11 +169,11 @@ func TestCounters(t *testing.T) {
 // Deliveries own their bytes unless SharedReads is set, and are correct either way.
 func TestSharedReads(t *testing.T) {
 	for _, shared := range []bool{false, true} {
-		e, err := OpenCore(t.TempDir(), Options{SharedReads: shared})
+		e, err := engine.OpenCore(t.TempDir(), engine.Options{SharedReads: shared})
 		require.NoError(t, err)
-		_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 1})
+		_, err = e.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
 		require.NoError(t, err)
-		require.NoError(t, e.ProduceBatch("t", []Message{{Key: []byte("a"), Partition: Pin(0), Payload: []byte("one")}, {Key: []byte("b"), Partition: Pin(0), Payload: []byte("two")}}))
+		require.NoError(t, e.ProduceBatch("t", []engine.Message{{Key: []byte("a"), Partition: engine.Pin(0), Payload: []byte("one")}, {Key: []byte("b"), Partition: engine.Pin(0), Payload: []byte("two")}}))
 		var first *byte
 		for range 2 {
 			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 10 * time.Second})

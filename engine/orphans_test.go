@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/private"
 	"narad/engine/topicdir"
@@ -21,6 +22,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/testutil/testsize"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 // copyDir copies the files of a directory without subdirectories.
@@ -30,8 +32,8 @@ func copyDir(t *testing.T, from, to string) {
 }
 
 // openRecording opens a real data directory and collects the engine's events.
-func openRecording(t *testing.T, dir string, events *[]Event) *core {
-	e, err := OpenCore(dir, Options{Listener: func(v Event) {
+func openRecording(t *testing.T, dir string, events *[]engine.Event) *engine.Core {
+	e, err := engine.OpenCore(dir, engine.Options{Listener: func(v engine.Event) {
 		if k, ok := v.(event.DirectoryKept); ok && strings.HasPrefix(k.Path, topicdir.Name) {
 			*events = append(*events, k)
 		}
@@ -47,20 +49,20 @@ func TestOlderMetastoreQuarantinesTopics(t *testing.T) {
 	for _, dispatched := range []bool{true, false} {
 		t.Run(fmt.Sprint("dispatched ", dispatched), func(t *testing.T) {
 			dir, old, newer := t.TempDir(), filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
-			meta := filepath.Join(dir, metastoreDirName)
-			e := openReal(t, dir)
-			_, err := e.CreateTopic(TopicSpec{Name: "a"})
+			meta := filepath.Join(dir, engine.MetastoreDirName)
+			e := enginetest.OpenReal(t, dir)
+			_, err := e.CreateTopic(engine.TopicSpec{Name: "a"})
 			require.NoError(t, err)
 			require.NoError(t, e.Close())
 			copyDir(t, meta, old)
 
-			e = openReal(t, dir)
-			info, err := e.CreateTopic(TopicSpec{Name: "orders", Partitions: 1})
+			e = enginetest.OpenReal(t, dir)
+			info, err := e.CreateTopic(engine.TopicSpec{Name: "orders", Partitions: 1})
 			require.NoError(t, err)
 			if !dispatched {
-				e.dispatcher.Stop()
+				e.Dispatcher().Stop()
 			}
-			require.NoError(t, e.Produce(Message{Topic: "orders", Partition: Pin(0), Payload: []byte("one")}))
+			require.NoError(t, e.Produce(engine.Message{Topic: "orders", Partition: engine.Pin(0), Payload: []byte("one")}))
 			if dispatched {
 				require.Eventually(t, func() bool {
 					d, err := e.Consume(&private.ConsumeRequest{Topic: "orders", Wait: time.Second})
@@ -68,18 +70,18 @@ func TestOlderMetastoreQuarantinesTopics(t *testing.T) {
 				}, time.Minute, time.Millisecond)
 				require.NoError(t, e.Close())
 			} else {
-				require.NoError(t, errors.Join(e.wal.Close(), e.committer.Close(), e.closeMetastore(), e.closeRoot()))
+				require.NoError(t, errors.Join(e.WAL().Close(), e.Committer().Close(), e.CloseMetastore(), e.CloseRoot()))
 			}
 			copyDir(t, meta, newer)
 			copyDir(t, old, meta)
 			os.Remove(filepath.Join(dir, "clean")) // as the error advises
 
-			var reported []Event
+			var reported []engine.Event
 			kept := filepath.Join(dir, "topics", "orders.kept-"+string(info.ID))
 			for range 2 { // reported at every startup
 				e = openRecording(t, dir, &reported)
 				_, err = e.Topic("orders")
-				require.ErrorIs(t, err, ErrTopicNotFound)
+				require.ErrorIs(t, err, engine.ErrTopicNotFound)
 				time.Sleep(10 * time.Millisecond)
 				require.DirExists(t, kept)
 				require.NoError(t, e.Close())
@@ -89,7 +91,7 @@ func TestOlderMetastoreQuarantinesTopics(t *testing.T) {
 
 			os.Remove(filepath.Join(dir, "clean"))
 			copyDir(t, newer, meta)
-			e = openReal(t, dir)
+			e = enginetest.OpenReal(t, dir)
 			d, err := e.Consume(&private.ConsumeRequest{Topic: "orders", Wait: 30 * time.Second})
 			require.NoError(t, err)
 			require.Equal(t, "one", string(d.Payload))
@@ -149,15 +151,15 @@ func (d *fixedDir) Remove(name string) error {
 func TestDirectoryRenameFailure(t *testing.T) {
 	for _, mount := range []bool{false, true} {
 		t.Run(fmt.Sprint("mount ", mount), func(t *testing.T) {
-			changes := map[string]func(e *core) error{
-				"delete": func(e *core) error {
+			changes := map[string]func(e *engine.Core) error{
+				"delete": func(e *engine.Core) error {
 					if err := e.DeleteTopic("t"); err != nil {
 						return err
 					}
-					_, err := e.CreateTopic(one(0))
+					_, err := e.CreateTopic(enginetest.PlainSpec(0))
 					return err
 				},
-				"purge": func(e *core) error { _, err := e.PurgeTopic("t"); return err },
+				"purge": func(e *engine.Core) error { _, err := e.PurgeTopic("t"); return err },
 			}
 			for name, change := range changes {
 				t.Run(name, func(t *testing.T) {
@@ -169,55 +171,55 @@ func TestDirectoryRenameFailure(t *testing.T) {
 	}
 }
 
-func fixedScript(t *testing.T, mount bool, change func(e *core) error, n int) (injected bool) {
-	inWorld(t, func(l *lab) {
+func fixedScript(t *testing.T, mount bool, change func(e *engine.Core) error, n int) (injected bool) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		layer := func(name string) bool { return name == "topics/t" }
 		boot := func() {
-			opened := l.w.Env().NewEvent()
+			opened := l.World.Env().NewEvent()
 			var err error
-			l.proc = l.m.Boot(func(e *env.Env) {
+			l.Process = l.Machine.Boot(func(e *env.Env) {
 				files := fixedFS{e.FS(), layer, mount}
-				l.engine, err = OpenCore("data", Options{Env: e.WithFS(files), Listener: func(v Event) { l.events = append(l.events, v) }})
+				l.Engine, err = engine.OpenCore("data", engine.Options{Env: e.WithFS(files), Listener: func(v engine.Event) { l.Events = append(l.Events, v) }})
 				opened.Set()
 			})
-			require.True(t, opened.WaitUntil(l.w.Now().Add(time.Minute)))
+			require.True(t, opened.WaitUntil(l.World.Now().Add(time.Minute)))
 			require.NoError(t, err)
 		}
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "old")
-		require.NotNil(t, l.mustConsume("t"))
-		l.close()
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "old")
+		require.NotNil(t, l.MustConsume("t"))
+		l.Close()
 		boot()
-		l.produce("t", "older")
+		l.Produce("t", "older")
 		if n > 0 {
-			l.m.ArmCrash(sim.PowerFailure, n)
+			l.Machine.ArmCrash(sim.PowerFailure, n)
 		}
 		done := false
-		l.proc.Call("change", env.Forever, func() { done = change(l.engine) == nil })
-		injected = !l.proc.Alive()
-		l.m.Disarm()
+		l.Process.Call("change", env.Forever, func() { done = change(l.Engine) == nil })
+		injected = !l.Process.Alive()
+		l.Machine.Disarm()
 		if n == 0 {
 			require.True(t, done)
 			injected = true
 		}
-		if !l.proc.Alive() {
+		if !l.Process.Alive() {
 			boot()
 		}
-		l.sleep(2 * time.Second)
-		l.m.PowerLoss()
+		l.Sleep(2 * time.Second)
+		l.Machine.PowerLoss()
 		boot()
 		if done {
-			require.Empty(t, l.all("t"))
+			require.Empty(t, l.Drain("t"))
 		} else {
-			l.call(func(e *core) { e.CreateTopic(one(0)) })
+			l.Call(func(e *engine.Core) { e.CreateTopic(enginetest.PlainSpec(0)) })
 		}
-		l.produce("t", "new")
-		all := l.all("t")
+		l.Produce("t", "new")
+		all := l.Drain("t")
 		require.Equal(t, "new", all[len(all)-1])
-		require.Zero(t, count[event.DirectoryKept](l))
-		l.sleep(2 * time.Second)
-		require.Equal(t, []string{"t"}, l.directories())
+		require.Zero(t, enginetest.Count[event.DirectoryKept](l))
+		l.Sleep(2 * time.Second)
+		require.Equal(t, []string{"t"}, directories(l))
 	})
 	return injected
 }
@@ -253,37 +255,37 @@ func TestPurgeOnAFailingDisk(t *testing.T) {
 
 func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, second int) (injected bool) {
 	at := fmt.Sprintf("seed %d: %v of %v number %d, then %d", seed, fault, op, first, second)
-	inSeed(t, seed, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "old")
-		require.NotNil(t, l.mustConsume("t"))
+	enginetest.RunWith(t, enginetest.Config{Seed: seed}, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "old")
+		require.NotNil(t, l.MustConsume("t"))
 		path := ""
 		if op == sim.OpSyncDir {
 			path = "data/topics"
 		}
-		l.m.ArmFault(fault, op, path, first)
+		l.Machine.ArmFault(fault, op, path, first)
 		if second > 0 {
-			l.m.ArmFault(fault, op, path, first+second)
+			l.Machine.ArmFault(fault, op, path, first+second)
 		}
 		purged := false
-		l.call(func(e *core) { _, err := e.PurgeTopic("t"); purged = err == nil })
-		l.sleep(time.Duration(seed%3) * 1500 * time.Millisecond)
-		injected = l.m.Armed() == 0
-		l.m.ClearFaults()
-		l.m.CrashProcess()
-		require.NoError(t, l.boot(Options{}), at)
+		l.Call(func(e *engine.Core) { _, err := e.PurgeTopic("t"); purged = err == nil })
+		l.Sleep(time.Duration(seed%3) * 1500 * time.Millisecond)
+		injected = l.Machine.Armed() == 0
+		l.Machine.ClearFaults()
+		l.Machine.CrashProcess()
+		require.NoError(t, l.Boot(engine.Options{}), at)
 		if purged {
-			l.produce("t", "new")
+			l.Produce("t", "new")
 		}
-		l.sleep(time.Duration(seed%5) * 5 * time.Millisecond)
-		l.m.PowerLoss()
-		require.NoError(t, l.boot(Options{}), at)
-		if all := l.all("t"); purged {
+		l.Sleep(time.Duration(seed%5) * 5 * time.Millisecond)
+		l.Machine.PowerLoss()
+		require.NoError(t, l.Boot(engine.Options{}), at)
+		if all := l.Drain("t"); purged {
 			require.Equal(t, []string{"new"}, slices.Compact(all), at)
 		}
-		l.sleep(3 * time.Second)
-		require.Equal(t, []string{"t"}, l.directories(), at)
+		l.Sleep(3 * time.Second)
+		require.Equal(t, []string{"t"}, directories(l), at)
 	})
 	return injected
 }
@@ -292,28 +294,28 @@ func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, se
 // removes the old directory, which belongs to the purged incarnation rather than the deleted one.
 func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 	for first := range 9 { // any of the first calls that open topics/ fails, or else the rename
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(one(0))
-			l.produce("t", "old")
-			require.NotNil(t, l.mustConsume("t"))
-			stale := "t.stale-" + string(l.first().Address().Incarnation)
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(enginetest.PlainSpec(0))
+			l.Produce("t", "old")
+			require.NotNil(t, l.MustConsume("t"))
+			stale := "t.stale-" + string(firstPartition(l).Address().Incarnation)
 			if first < 8 {
-				l.m.ArmFault(sim.FailEIO, sim.OpOpen, "data/topics", first+1)
+				l.Machine.ArmFault(sim.FailEIO, sim.OpOpen, "data/topics", first+1)
 			} else {
-				l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: named(stale)})
+				l.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: enginetest.HasSuffix(stale)})
 			}
-			l.call(func(e *core) { e.PurgeTopic("t") }) // it may fail
+			l.Call(func(e *engine.Core) { e.PurgeTopic("t") }) // it may fail
 			if first == 8 {
-				l.sleep(10 * time.Millisecond) // the reconciler fails to complete it too
+				l.Sleep(10 * time.Millisecond) // the reconciler fails to complete it too
 			}
-			l.m.ClearFaults()
-			l.call(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })
-			require.Contains(t, l.events, event.DirMarkedStale{Name: "t", Stale: stale})
-			l.m.CrashProcess()
-			l.mustBoot()
-			l.sleep(time.Second)
-			require.Zero(t, count[event.DirectoryKept](l), "open %d failed", first+1)
+			l.Machine.ClearFaults()
+			l.Call(func(e *engine.Core) { require.NoError(t, e.DeleteTopic("t")) })
+			require.Contains(t, l.Events, event.DirMarkedStale{Name: "t", Stale: stale})
+			l.Machine.CrashProcess()
+			l.MustBoot()
+			l.Sleep(time.Second)
+			require.Zero(t, enginetest.Count[event.DirectoryKept](l), "open %d failed", first+1)
 		})
 	}
 }
@@ -321,16 +323,16 @@ func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 // INV-32: a directory that was copied from a volume of its own has a lost+found. That does not keep
 // it from being removed with its topic.
 func TestDeleteCopiedMountPoint(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.call(func(e *core) {
-			require.NoError(t, e.root.Mkdir("topics/t/"+vfs.LostFound))
-			require.NoError(t, e.root.Mkdir("topics/t/p00000/"+vfs.LostFound))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Call(func(e *engine.Core) {
+			require.NoError(t, e.Root().Mkdir("topics/t/"+vfs.LostFound))
+			require.NoError(t, e.Root().Mkdir("topics/t/p00000/"+vfs.LostFound))
 		})
-		l.delete("t")
-		l.sleep(time.Minute)
-		require.Empty(t, l.directories())
+		l.DeleteTopic("t")
+		l.Sleep(time.Minute)
+		require.Empty(t, directories(l))
 	})
 }
 
@@ -352,24 +354,24 @@ func TestForeignNames(t *testing.T) {
 	}
 	places = places[:6]
 	scatter()
-	e := openReal(t, dir)
-	_, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 1})
+	e := enginetest.OpenReal(t, dir)
+	_, err := e.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
 	places = places[:8]
 	scatter()
-	e = openReal(t, dir)
-	require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
+	e = enginetest.OpenReal(t, dir)
+	require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("x")}))
 	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 30 * time.Second})
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
-	e = openReal(t, dir)
+	e = enginetest.OpenReal(t, dir)
 	for _, place := range places {
 		require.FileExists(t, at(place+"/README"))
 		require.FileExists(t, at(place+"/backup/notes"))
 		require.DirExists(t, at(place+"/lost+found"))
 	}
-	_, err = e.CreateTopic(TopicSpec{Name: "backup"})
+	_, err = e.CreateTopic(engine.TopicSpec{Name: "backup"})
 	require.NoError(t, err)
 	kept, err := filepath.Glob(at("topics/backup.kept-*/notes"))
 	require.NoError(t, err)
@@ -379,25 +381,25 @@ func TestForeignNames(t *testing.T) {
 
 // A first startup is reported as new rather than as following an unclean shutdown.
 func TestNewDirectoryIsReported(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		require.Contains(t, l.events, Event(event.Opened{New: true}))
-		require.Positive(t, count[event.WAL](l))
-		l.m.CrashProcess()
-		l.tamper(topicdir.Name, vfs.RemoveAll) // only a missing WAL makes it new
-		l.mustBoot()
-		require.Contains(t, l.events, Event(event.Opened{}))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		require.Contains(t, l.Events, engine.Event(event.Opened{New: true}))
+		require.Positive(t, enginetest.Count[event.WAL](l))
+		l.Machine.CrashProcess()
+		l.Tamper(topicdir.Name, vfs.RemoveAll) // only a missing WAL makes it new
+		l.MustBoot()
+		require.Contains(t, l.Events, engine.Event(event.Opened{}))
 	})
 }
 
 // bootMounted starts an engine for which topics/t is a mount point.
-func bootMounted(t *testing.T, l *lab) {
-	opened := l.w.Env().NewEvent()
+func bootMounted(t *testing.T, l *enginetest.Lab) {
+	opened := l.World.Env().NewEvent()
 	var err error
-	l.proc = l.m.Boot(func(e *env.Env) {
+	l.Process = l.Machine.Boot(func(e *env.Env) {
 		files := fixedFS{e.FS(), func(name string) bool { return name == "topics/t" }, true}
-		l.engine, err = OpenCore("data", Options{
-			Env: e.WithFS(files), Listener: func(v Event) { l.events = append(l.events, v) },
+		l.Engine, err = engine.OpenCore("data", engine.Options{
+			Env: e.WithFS(files), Listener: func(v engine.Event) { l.Events = append(l.Events, v) },
 		})
 		opened.Set()
 	})
@@ -409,32 +411,32 @@ func bootMounted(t *testing.T, l *lab) {
 // next process has stored messages there, neither lose them nor leave a quarantined directory.
 func TestKillWhilePurgingAMountPoint(t *testing.T) {
 	for syncs, killed := 1, true; killed; syncs++ {
-		inWorld(t, func(l *lab) {
+		enginetest.Run(t, func(l *enginetest.Lab) {
 			bootMounted(t, l)
-			l.topic(one(0))
+			l.CreateTopic(enginetest.PlainSpec(0))
 			left := syncs
-			l.m.OnCall = func(op sim.Op, _ string) {
+			l.Machine.OnCall = func(op sim.Op, _ string) {
 				if op != sim.OpSyncDir {
 					return
 				}
 				if left--; left == 0 {
-					l.m.CrashProcess()
+					l.Machine.CrashProcess()
 				}
 			}
-			l.proc.Call("purge", env.Forever, func() { l.engine.PurgeTopic("t") })
-			l.m.OnCall = nil
-			killed = !l.proc.Alive()
+			l.Process.Call("purge", env.Forever, func() { l.Engine.PurgeTopic("t") })
+			l.Machine.OnCall = nil
+			killed = !l.Process.Alive()
 			if killed {
 				bootMounted(t, l)
 			}
 
-			l.produce("t", "new")
-			require.NotNil(t, l.mustConsume("t"))
-			require.Empty(t, l.m.Disk().AtRisk("data/topics/t/incarnation", 0, -1), "sync %d", syncs)
-			l.m.PowerLoss()
+			l.Produce("t", "new")
+			require.NotNil(t, l.MustConsume("t"))
+			require.Empty(t, l.Machine.Disk().AtRisk("data/topics/t/incarnation", 0, -1), "sync %d", syncs)
+			l.Machine.PowerLoss()
 			bootMounted(t, l)
-			require.Equal(t, []string{"new"}, l.all("t"))
-			require.Zero(t, count[event.DirectoryKept](l))
+			require.Equal(t, []string{"new"}, l.Drain("t"))
+			require.Zero(t, enginetest.Count[event.DirectoryKept](l))
 		})
 	}
 }
@@ -442,26 +444,28 @@ func TestKillWhilePurgingAMountPoint(t *testing.T) {
 // The purge of a mount point is completed once its disk works again, even if a start came between
 // and messages are waiting.
 func TestMountPointFailsAcrossAStart(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		bootMounted(t, l)
-		l.topic(one(0))
-		l.m.SetFaults(sim.FaultPlan{
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Machine.SetFaults(sim.FaultPlan{
 			MetaEIO: 1e6, Only: func(path string) bool { return strings.HasPrefix(path, "data/topics/t/") },
 		})
-		l.call(func(e *core) { e.PurgeTopic("t") })
-		l.call(func(e *core) { require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("new")})) })
-		l.m.CrashProcess()
+		l.Call(func(e *engine.Core) { e.PurgeTopic("t") })
+		l.Call(func(e *engine.Core) {
+			require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("new")}))
+		})
+		l.Machine.CrashProcess()
 		bootMounted(t, l)
-		l.m.ClearFaults()
-		l.sleep(30 * time.Second)
-		require.Equal(t, []string{"new"}, l.all("t"))
-		require.Equal(t, []string{"t"}, l.directories())
+		l.Machine.ClearFaults()
+		l.Sleep(30 * time.Second)
+		require.Equal(t, []string{"new"}, l.Drain("t"))
+		require.Equal(t, []string{"t"}, directories(l))
 	})
 }
 
 // failInMountPoint fails every change to the partitions of topic t.
-func (l *lab) failInMountPoint() {
-	l.m.SetFaults(sim.FaultPlan{
+func failInMountPoint(l *enginetest.Lab) {
+	l.Machine.SetFaults(sim.FaultPlan{
 		MetaEIO: 1e6,
 		Only:    func(path string) bool { return strings.HasPrefix(path, "data/topics/t/p") },
 	})
@@ -471,61 +475,61 @@ func (l *lab) failInMountPoint() {
 // The next process knows that what is left there has ended, and frees the name.
 func TestDeleteMountPointAfterAnIncompletePurge(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
-		inWorld(t, func(l *lab) {
+		enginetest.Run(t, func(l *enginetest.Lab) {
 			bootMounted(t, l)
-			l.topic(one(0))
-			l.produce("t", "old")
-			require.NotNil(t, l.mustConsume("t"))
-			l.failInMountPoint()
-			l.purge("t")
+			l.CreateTopic(enginetest.PlainSpec(0))
+			l.Produce("t", "old")
+			require.NotNil(t, l.MustConsume("t"))
+			failInMountPoint(l)
+			l.PurgeTopic("t")
 			if restarts {
-				l.m.CrashProcess()
+				l.Machine.CrashProcess()
 				bootMounted(t, l)
-				require.Zero(t, count[event.TopicRefused](l))
+				require.Zero(t, enginetest.Count[event.TopicRefused](l))
 			}
-			l.delete("t")
-			l.m.CrashProcess()
-			l.m.ClearFaults()
+			l.DeleteTopic("t")
+			l.Machine.CrashProcess()
+			l.Machine.ClearFaults()
 			bootMounted(t, l)
-			l.topic(one(0))
-			require.Empty(t, l.all("t"))
+			l.CreateTopic(enginetest.PlainSpec(0))
+			require.Empty(t, l.Drain("t"))
 		})
 	}
 }
 
 // The committer may create a file in a partition's directory while the mount point is being emptied.
 func TestFileAppearsWhileAMountPointIsEmptied(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		bootMounted(t, l)
-		l.topic(one(0))
-		l.produce("t", "old")
-		require.NotNil(t, l.mustConsume("t"))
-		l.m.OnRemove = func(string) {
-			if d := l.m.Disk(); l.w.Current().Name() == "purge" {
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "old")
+		require.NotNil(t, l.MustConsume("t"))
+		l.Machine.OnRemove = func(string) {
+			if d := l.Machine.Disk(); l.World.Current().Name() == "purge" {
 				_, err := d.Create(d.Root(), "data/topics/t/p00000/late")
 				require.NoError(t, err)
-				l.m.OnRemove = nil
+				l.Machine.OnRemove = nil
 			}
 		}
-		l.proc.Call("purge", env.Forever, func() { l.engine.PurgeTopic("t") })
-		require.Nil(t, l.m.OnRemove)
-		require.Zero(t, count[event.RetireFailed](l))
+		l.Process.Call("purge", env.Forever, func() { l.Engine.PurgeTopic("t") })
+		require.Nil(t, l.Machine.OnRemove)
+		require.Zero(t, enginetest.Count[event.RetireFailed](l))
 	})
 }
 
 // A mount point with messages that the metastore does not know cannot be quarantined under another
 // name. The error tells the operator what to do.
 func TestQuarantinedMountPointKeepsItsName(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		bootMounted(t, l)
-		l.call(func(e *core) {
-			require.NoError(t, e.root.Mkdir("topics/t"))
-			require.NoError(t, e.root.Mkdir("topics/t/theirs"))
-			_, err := e.CreateTopic(one(0))
+		l.Call(func(e *engine.Core) {
+			require.NoError(t, e.Root().Mkdir("topics/t"))
+			require.NoError(t, e.Root().Mkdir("topics/t/theirs"))
+			_, err := e.CreateTopic(enginetest.PlainSpec(0))
 			require.ErrorIs(t, err, topicdir.ErrOccupied)
-			require.NoError(t, e.root.Remove("topics/t/theirs"))
+			require.NoError(t, e.Root().Remove("topics/t/theirs"))
 		})
-		l.topic(one(0))
+		l.CreateTopic(enginetest.PlainSpec(0))
 	})
 }
 
@@ -533,21 +537,21 @@ func TestQuarantinedMountPointKeepsItsName(t *testing.T) {
 // although a message is on its way.
 func TestDeleteRemovesBothDirectories(t *testing.T) {
 	for _, crashes := range []bool{false, true} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(one(0))
-			l.failRenames()
-			l.purge("t")
-			l.produce("t", "new")
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(enginetest.PlainSpec(0))
+			l.FailRenames()
+			l.PurgeTopic("t")
+			l.Produce("t", "new")
 			if crashes {
-				l.m.ArmCrashAt(sim.PowerFailure, "engine: topic retired, directory in place", 1)
+				l.Machine.ArmCrashAt(sim.PowerFailure, "engine: topic retired, directory in place", 1)
 			}
-			l.start(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })()
-			if l.m.ClearFaults(); crashes {
-				l.mustBoot()
+			l.Start(func(e *engine.Core) { require.NoError(t, e.DeleteTopic("t")) })()
+			if l.Machine.ClearFaults(); crashes {
+				l.MustBoot()
 			}
-			l.sleep(3 * topicdir.Retry)
-			require.Empty(t, l.directories())
+			l.Sleep(3 * topicdir.Retry)
+			require.Empty(t, directories(l))
 		})
 	}
 }
@@ -555,39 +559,39 @@ func TestDeleteRemovesBothDirectories(t *testing.T) {
 // A deleted topic's directory is removed once it can be renamed, and until then a new topic of that
 // name fails with the cause.
 func TestDeletedDirectoryThatCannotBeRenamedYet(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "old")
-		l.mustConsume("t")
-		l.failRenames()
-		l.delete("t")
-		l.call(func(e *core) {
-			_, err := e.CreateTopic(one(0))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "old")
+		l.MustConsume("t")
+		l.FailRenames()
+		l.DeleteTopic("t")
+		l.Call(func(e *engine.Core) {
+			_, err := e.CreateTopic(enginetest.PlainSpec(0))
 			require.ErrorIs(t, err, syscall.EIO)
 		})
-		l.m.ClearFaults()
-		l.sleep(3 * topicdir.Retry)
-		require.Empty(t, l.directories())
+		l.Machine.ClearFaults()
+		l.Sleep(3 * topicdir.Retry)
+		require.Empty(t, directories(l))
 	})
 }
 
 // A vetoed change leaves no directory, even if the first attempt to remove it fails.
 func TestVetoedChangeLeavesNothing(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		veto := func(*metastore.State) error { l.hide("topics"); return ErrPaused }
-		l.call(func(e *core) {
-			_, err := e.CreateTopic(TopicSpec{Name: "u"}, veto)
-			require.ErrorIs(t, err, ErrPaused)
-			_, err = e.AlterTopic("t", TopicPatch{MaxInFlight: new(2)}, veto)
-			require.ErrorIs(t, err, ErrPaused)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		veto := func(*metastore.State) error { l.Hide("topics"); return engine.ErrPaused }
+		l.Call(func(e *engine.Core) {
+			_, err := e.CreateTopic(engine.TopicSpec{Name: "u"}, veto)
+			require.ErrorIs(t, err, engine.ErrPaused)
+			_, err = e.AlterTopic("t", engine.TopicPatch{MaxInFlight: new(2)}, veto)
+			require.ErrorIs(t, err, engine.ErrPaused)
 		})
-		l.m.ClearFaults()
-		l.sleep(3 * topicdir.Retry)
-		require.Equal(t, []string{"t"}, l.directories())
-		for _, v := range eventsOf[event.TidyFailed](l) {
+		l.Machine.ClearFaults()
+		l.Sleep(3 * topicdir.Retry)
+		require.Equal(t, []string{"t"}, directories(l))
+		for _, v := range enginetest.EventsOf[event.TidyFailed](l) {
 			require.Equal(t, "u", v.Name)
 		}
 	})
@@ -595,15 +599,15 @@ func TestVetoedChangeLeavesNothing(t *testing.T) {
 
 // In a cluster the list leads to a deleted topic's directory, which waits until that can be read.
 func TestDeletionWaitsForItsList(t *testing.T) {
-	inMove(t, false, func(s *moveSource) {
-		s.m.CrashProcess()
-		s.hide(topicdir.ListDir + "/")
-		s.up()
-		s.sleep(time.Second)
-		s.delete("t")
-		s.sleep(time.Second)
-		s.m.ClearFaults()
-		s.sleep(3 * topicdir.Retry)
-		require.Empty(t, s.directories())
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
+		s.Machine.CrashProcess()
+		s.Hide(topicdir.ListDir + "/")
+		s.Up()
+		s.Sleep(time.Second)
+		s.DeleteTopic("t")
+		s.Sleep(time.Second)
+		s.Machine.ClearFaults()
+		s.Sleep(3 * topicdir.Retry)
+		require.Empty(t, directories(s.Lab))
 	})
 }

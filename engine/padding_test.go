@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"bytes"
@@ -8,15 +8,17 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/testutil/testsize"
+	"narad/sim/enginetest"
 )
 
 // padding returns how many bytes of zeros follow the frames of all partitions.
-func (l *lab) padding() (total int64) {
-	walk(l.m.Disk(), func(name string, _ int64) {
+func padding(l *enginetest.Lab) (total int64) {
+	enginetest.Walk(l.Machine.Disk(), func(name string, _ int64) {
 		if path.Ext(name) == ".log" {
-			b, _ := l.m.Disk().DurableFile(name)
+			b, _ := l.Machine.Disk().DurableFile(name)
 			total += int64(len(b) - len(bytes.TrimRight(b, "\x00")))
 		}
 	})
@@ -26,40 +28,40 @@ func (l *lab) padding() (total int64) {
 // Many partitions share a small disk with another program, which now and then takes all the space
 // that the messages do not need. The rest may be padding, which must not cost a produce or an ack.
 func TestPaddingIsSpareSpace(t *testing.T) {
-	const floor, needed = 1 * mib, 2 * mib // the latter is enough for a round of messages
+	const floor, needed = 1 * enginetest.MiB, 2 * enginetest.MiB // the latter is enough for a round of messages
 	squeezed := 0
 	for i := range uint64(testsize.Pick(4, 20, 200)) {
 		seed := testsize.Seed() + i
-		inSeed(t, seed, func(l *lab) {
-			d, o := l.m.Disk(), Options{MinFreeBytes: floor}
-			d.SetCapacity(int64(6+l.w.Choose(12)) * mib)
-			require.NoError(t, l.boot(o))
-			spec := TopicSpec{Name: "t", Partitions: 40 + l.w.Choose(24), DurableLeases: l.w.Chance(1, 2)}
-			l.topic(spec)
-			batch := make([]Message, spec.Partitions)
+		enginetest.RunWith(t, enginetest.Config{Seed: seed}, func(l *enginetest.Lab) {
+			d, o := l.Machine.Disk(), engine.Options{MinFreeBytes: floor}
+			d.SetCapacity(int64(6+l.World.Choose(12)) * enginetest.MiB)
+			require.NoError(t, l.Boot(o))
+			spec := engine.TopicSpec{Name: "t", Partitions: 40 + l.World.Choose(24), DurableLeases: l.World.Chance(1, 2)}
+			l.CreateTopic(spec)
+			batch := make([]engine.Message, spec.Partitions)
 			for p := range batch {
-				batch[p] = Message{Partition: Pin(int32(p)), Payload: bytes.Repeat([]byte("x"), 2000)}
+				batch[p] = engine.Message{Partition: engine.Pin(int32(p)), Payload: bytes.Repeat([]byte("x"), 2000)}
 			}
 
 			for round := range 5 {
-				l.call(func(e *core) {
+				l.Call(func(e *engine.Core) {
 					require.NoError(t, e.ProduceBatch("t", batch), "seed %d, round %d", seed, round)
 				})
-				l.sleep(l.w.Duration(time.Second, 3*time.Second))
-				if l.w.Chance(1, 5) {
-					l.m.CrashProcess()
-					require.NoError(t, l.boot(o))
+				l.Sleep(l.World.Duration(time.Second, 3*time.Second))
+				if l.World.Chance(1, 5) {
+					l.Machine.CrashProcess()
+					require.NoError(t, l.Boot(o))
 				}
-				leased := l.mustConsume("t")
-				free := max(floor+needed-l.padding(), 0)
-				if free < floor && l.w.Chance(2, 3) {
+				leased := l.MustConsume("t")
+				free := max(floor+needed-padding(l), 0)
+				if free < floor && l.World.Chance(2, 3) {
 					squeezed++
 					d.SetCapacity(d.Used() + free)
-					l.sleep(l.w.Duration(20*time.Millisecond, 1500*time.Millisecond))
+					l.Sleep(l.World.Duration(20*time.Millisecond, 1500*time.Millisecond))
 				}
-				require.NoError(t, l.ack(leased), "seed %d, round %d", seed, round)
+				require.NoError(t, l.Ack(leased), "seed %d, round %d", seed, round)
 			}
-			require.Zero(t, count[event.DiskFull](l), "seed %d", seed)
+			require.Zero(t, enginetest.Count[event.DiskFull](l), "seed %d", seed)
 		})
 	}
 	require.Positive(t, squeezed, "padding never had the space that messages needed")

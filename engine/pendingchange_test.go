@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -8,24 +8,28 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/sim"
+	"narad/sim/enginetest"
 	"narad/sim/quorum"
 )
 
 // replicated boots an engine on a replica of a quorum.
-func (l *lab) replicated(q *quorum.Quorum) {
-	l.t.Helper()
+func replicated(l *enginetest.Lab, q *quorum.Quorum) {
+	l.T.Helper()
 	var err error
-	opened := l.w.Env().NewEvent()
-	l.proc = l.m.Boot(func(e *env.Env) {
-		l.engine, err = OpenCore("data", Options{Env: e, optionsInternals: optionsInternals{Metastore: q.Open(l.m)}, Listener: func(v Event) { l.events = append(l.events, v) }})
+	opened := l.World.Env().NewEvent()
+	l.Process = l.Machine.Boot(func(e *env.Env) {
+		o := engine.Options{Env: e, Listener: func(v engine.Event) { l.Events = append(l.Events, v) }}
+		o.Metastore = q.Open(l.Machine)
+		l.Engine, err = engine.OpenCore("data", o)
 		opened.Set()
 	})
-	require.True(l.t, opened.WaitUntil(l.w.Now().Add(time.Minute)))
-	require.NoError(l.t, err)
+	require.True(l.T, opened.WaitUntil(l.World.Now().Add(time.Minute)))
+	require.NoError(l.T, err)
 }
 
 // A change with an unknown outcome is resolved by the next change or in the background, after which
@@ -33,13 +37,16 @@ func (l *lab) replicated(q *quorum.Quorum) {
 func TestPendingChangeIsResolved(t *testing.T) {
 	const ms = time.Millisecond
 	four := 4
-	changes := map[string]func(e *core) error{
-		"create": func(e *core) error { _, err := e.CreateTopic(TopicSpec{Name: "new"}); return err },
-		"delete": func(e *core) error { return e.DeleteTopic("t") },
-		"purge":  func(e *core) error { _, err := e.PurgeTopic("t"); return err },
-		"alter":  func(e *core) error { _, err := e.AlterTopic("t", TopicPatch{Partitions: &four}); return err },
-		"link": func(e *core) error { // also changes the other topic
-			_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: &four, DeadLetterTopic: new("other")})
+	changes := map[string]func(e *engine.Core) error{
+		"create": func(e *engine.Core) error { _, err := e.CreateTopic(engine.TopicSpec{Name: "new"}); return err },
+		"delete": func(e *engine.Core) error { return e.DeleteTopic("t") },
+		"purge":  func(e *engine.Core) error { _, err := e.PurgeTopic("t"); return err },
+		"alter": func(e *engine.Core) error {
+			_, err := e.AlterTopic("t", engine.TopicPatch{Partitions: &four})
+			return err
+		},
+		"link": func(e *engine.Core) error { // also changes the other topic
+			_, err := e.AlterTopic("t", engine.TopicPatch{MaxDeliveries: &four, DeadLetterTopic: new("other")})
 			return err
 		},
 	}
@@ -55,8 +62,8 @@ func TestPendingChangeIsResolved(t *testing.T) {
 		for outcome, fault := range faults {
 			for _, then := range []string{"wait", "again", "crash"} {
 				t.Run(fmt.Sprintf("%s %s %s", kind, outcome, then), func(t *testing.T) {
-					inWorld(t, func(l *lab) {
-						q := quorum.New(l.w)
+					enginetest.Run(t, func(l *enginetest.Lab) {
+						q := quorum.New(l.World)
 						// There is no leader for a while.
 						faults := []quorum.Fault{{}, {}, fault, {NoLeader: true}, {NoLeader: true}}
 						q.Inject = func() (f quorum.Fault) {
@@ -65,13 +72,13 @@ func TestPendingChangeIsResolved(t *testing.T) {
 							}
 							return f
 						}
-						l.replicated(q)
-						l.topic(one(time.Second))
-						l.topic(TopicSpec{Name: "other"})
-						l.produce("t", "old")
-						l.produce("other", "stays")
+						replicated(l, q)
+						l.CreateTopic(enginetest.PlainSpec(time.Second))
+						l.CreateTopic(engine.TopicSpec{Name: "other"})
+						l.Produce("t", "old")
+						l.Produce("other", "stays")
 						var err error
-						l.call(func(e *core) { err = change(e) })
+						l.Call(func(e *engine.Core) { err = change(e) })
 						switch {
 						case fault.Uncertain:
 							require.ErrorIs(t, err, metastore.ErrUncertain)
@@ -82,29 +89,29 @@ func TestPendingChangeIsResolved(t *testing.T) {
 						}
 						switch then {
 						case "wait":
-							l.sleep(5 * time.Second)
+							l.Sleep(5 * time.Second)
 						case "again":
 							for err = metastore.ErrNoLeader; err != nil && isLeaderless(err); {
-								l.sleep(ms)
-								l.call(func(e *core) { err = change(e) })
+								l.Sleep(ms)
+								l.Call(func(e *engine.Core) { err = change(e) })
 							}
 							if err != nil {
 								require.True(t, kind == "create" || kind == "delete", "%v", err)
-								require.Contains(t, []error{ErrTopicExists, ErrTopicNotFound}, rootOf(err))
+								require.Contains(t, []error{engine.ErrTopicExists, engine.ErrTopicNotFound}, rootOf(err))
 							}
 						case "crash":
-							l.sleep(30 * ms)
-							l.m.CrashProcess()
+							l.Sleep(30 * ms)
+							l.Machine.CrashProcess()
 							faults = nil
-							l.replicated(q)
+							replicated(l, q)
 						}
-						l.requireMatches(q)
-						l.m.CrashProcess()
+						requireMatches(l, q)
+						l.Machine.CrashProcess()
 						q.Inject = nil
-						l.replicated(q)
-						l.requireMatches(q)
+						replicated(l, q)
+						requireMatches(l, q)
 						// A probe from another partition may arrive first.
-						for string(l.mustConsume("other").Payload) != "stays" {
+						for string(l.MustConsume("other").Payload) != "stays" {
 						}
 					})
 				})
@@ -119,7 +126,7 @@ func isLeaderless(err error) bool {
 
 // rootOf returns the sentinel error that err wraps.
 func rootOf(err error) error {
-	for _, known := range []error{metastore.ErrNoLeader, ErrTopicExists, ErrTopicNotFound} {
+	for _, known := range []error{metastore.ErrNoLeader, engine.ErrTopicExists, engine.ErrTopicNotFound} {
 		if errors.Is(err, known) {
 			return known
 		}
@@ -128,30 +135,30 @@ func rootOf(err error) error {
 }
 
 // requireMatches requires that the engine serves exactly the quorum's topics.
-func (l *lab) requireMatches(q *quorum.Quorum) {
-	l.t.Helper()
+func requireMatches(l *enginetest.Lab, q *quorum.Quorum) {
+	l.T.Helper()
 	var truth, served []metastore.Topic
-	l.call(func(e *core) {
+	l.Call(func(e *engine.Core) {
 		for _, name := range q.State().TopicNames() {
 			now, _ := q.State().Topic(name)
 			truth = append(truth, now)
 			got, err := e.Topic(now.Name)
-			require.NoError(l.t, err)
-			require.Equal(l.t, now, got)
-			require.NoError(l.t, e.Produce(Message{Topic: now.Name, Partition: Pin(now.Partitions - 1), Payload: []byte("probe")}))
+			require.NoError(l.T, err)
+			require.Equal(l.T, now, got)
+			require.NoError(l.T, e.Produce(engine.Message{Topic: now.Name, Partition: engine.Pin(now.Partitions - 1), Payload: []byte("probe")}))
 		}
-		for _, t := range e.allTopics() {
-			served = append(served, t.view())
+		for _, t := range e.AllTopics() {
+			served = append(served, t.View())
 		}
 	})
-	require.Equal(l.t, truth, served)
+	require.Equal(l.T, truth, served)
 	for _, now := range truth {
 		if now.Name == "other" {
 			continue
 		}
 		for { // drain the topic up to the probe
-			d := l.mustConsume(now.Name)
-			require.NoError(l.t, l.ack(d))
+			d := l.MustConsume(now.Name)
+			require.NoError(l.T, l.Ack(d))
 			if string(d.Payload) == "probe" {
 				break
 			}
@@ -163,23 +170,23 @@ func (l *lab) requireMatches(q *quorum.Quorum) {
 // then no other change may remove the directory created for it, or the topic would be left with
 // another incarnation's directory and the node could not start.
 func TestChangesAfterTheMetastoreFailed(t *testing.T) {
-	changes := map[string]func(e *core) error{
-		"create": func(e *core) error { _, err := e.CreateTopic(TopicSpec{Name: "new"}); return err },
-		"purge":  func(e *core) error { _, err := e.PurgeTopic("old"); return err },
-		"delete": func(e *core) error { return e.DeleteTopic("old") },
+	changes := map[string]func(e *engine.Core) error{
+		"create": func(e *engine.Core) error { _, err := e.CreateTopic(engine.TopicSpec{Name: "new"}); return err },
+		"purge":  func(e *engine.Core) error { _, err := e.PurgeTopic("old"); return err },
+		"delete": func(e *engine.Core) error { return e.DeleteTopic("old") },
 	}
 	for name, change := range changes {
 		for nth := 1; nth <= 2; nth++ { // fail the entry's sync, then its confirmation's
 			t.Run(name, func(t *testing.T) {
-				inWorld(t, func(l *lab) {
-					l.mustBoot()
-					l.topic(TopicSpec{Name: "old"})
-					l.m.ArmFault(sim.FailEIO, sim.OpSync, "data/metastore/topics.journal", nth)
-					l.call(func(e *core) {
+				enginetest.Run(t, func(l *enginetest.Lab) {
+					l.MustBoot()
+					l.CreateTopic(engine.TopicSpec{Name: "old"})
+					l.Machine.ArmFault(sim.FailEIO, sim.OpSync, "data/metastore/topics.journal", nth)
+					l.Call(func(e *engine.Core) {
 						require.ErrorIs(t, change(e), metastore.ErrFailed)
-						e.dirs.TidyLater("new") // as after an earlier attempt to create it
-						e.env.Sleep(time.Second)
-						_, err := e.root.Stat("topics/new")
+						e.Dirs().TidyLater("new") // as after an earlier attempt to create it
+						e.Env().Sleep(time.Second)
+						_, err := e.Root().Stat("topics/new")
 						require.Equal(t, name == "create", err == nil)
 						for range 3 {
 							for _, again := range changes { // order-free: all are refused
@@ -187,18 +194,18 @@ func TestChangesAfterTheMetastoreFailed(t *testing.T) {
 							}
 						}
 					})
-					l.m.CrashProcess()
-					l.mustBoot()
-					l.call(func(e *core) {
+					l.Machine.CrashProcess()
+					l.MustBoot()
+					l.Call(func(e *engine.Core) {
 						require.Zero(t, e.RefusedTopics())
 						_, err := e.Topic("new")
 						if err != nil {
-							require.ErrorIs(t, err, ErrTopicNotFound)
+							require.ErrorIs(t, err, engine.ErrTopicNotFound)
 						}
 						if err == nil {
 							require.NoError(t, e.DeleteTopic("new"))
 						}
-						_, err = e.CreateTopic(TopicSpec{Name: "new"})
+						_, err = e.CreateTopic(engine.TopicSpec{Name: "new"})
 						require.NoError(t, err)
 					})
 				})
@@ -209,71 +216,71 @@ func TestChangesAfterTheMetastoreFailed(t *testing.T) {
 
 // The cleaner leaves the directory of a topic that may yet turn out to exist.
 func TestCleanerSparesAPendingCreation(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		q := quorum.New(l.w)
-		l.replicated(q)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		q := quorum.New(l.World)
+		replicated(l, q)
 		next := quorum.Fault{Uncertain: true, Commits: true}
 		q.Inject = func() (f quorum.Fault) {
 			f, next = next, quorum.Fault{NoLeader: true}
 			return f
 		}
-		l.call(func(e *core) {
-			_, err := e.CreateTopic(one(0))
+		l.Call(func(e *engine.Core) {
+			_, err := e.CreateTopic(enginetest.PlainSpec(0))
 			require.ErrorIs(t, err, metastore.ErrUncertain)
-			e.dirs.TidyLater("t") // as after an earlier attempt to create it
+			e.Dirs().TidyLater("t") // as after an earlier attempt to create it
 		})
-		l.sleep(time.Second)
-		require.Contains(t, l.directories(), "t")
+		l.Sleep(time.Second)
+		require.Contains(t, directories(l), "t")
 		q.Inject = nil
-		l.sleep(10 * time.Second)
-		l.requireMatches(q)
+		l.Sleep(10 * time.Second)
+		requireMatches(l, q)
 	})
 }
 
 // A purge turns out to be committed while the disk fails. Its new directory is no leftover, even if
 // it can be neither read nor renamed for a while.
 func TestPendingPurgeKeepsItsDirectory(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		q := quorum.New(l.w)
-		l.replicated(q)
-		l.topic(one(0))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		q := quorum.New(l.World)
+		replicated(l, q)
+		l.CreateTopic(enginetest.PlainSpec(0))
 		q.Inject = func() quorum.Fault {
 			q.Inject = nil
-			l.hide("topics")
+			l.Hide("topics")
 			return quorum.Fault{Uncertain: true, Commits: true}
 		}
-		l.call(func(e *core) {
+		l.Call(func(e *engine.Core) {
 			_, err := e.PurgeTopic("t")
 			require.ErrorIs(t, err, metastore.ErrUncertain)
 		})
-		l.sleep(time.Second)
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named("topics/t")}) // the rest recovers first
-		l.sleep(5 * time.Second)
-		l.m.ClearFaults()
-		l.sleep(5 * time.Second)
-		l.requireMatches(q)
+		l.Sleep(time.Second)
+		l.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: enginetest.HasSuffix("topics/t")}) // the rest recovers first
+		l.Sleep(5 * time.Second)
+		l.Machine.ClearFaults()
+		l.Sleep(5 * time.Second)
+		requireMatches(l, q)
 	})
 }
 
 // A committed change stays pending until the engine has been able to apply it.
 func TestPendingChangeOutlastsADiskError(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		q := quorum.New(l.w)
-		l.replicated(q)
-		l.topic(one(time.Second))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		q := quorum.New(l.World)
+		replicated(l, q)
+		l.CreateTopic(enginetest.PlainSpec(time.Second))
 		q.Inject = func() quorum.Fault {
 			q.Inject = func() quorum.Fault { q.Inject = nil; return quorum.Fault{NoLeader: true} }
-			l.hide("topics/t")
-			l.tamper("topics/t/p00003", vfs.RemoveAll) // as when recreating it fails halfway
+			l.Hide("topics/t")
+			l.Tamper("topics/t/p00003", vfs.RemoveAll) // as when recreating it fails halfway
 			return quorum.Fault{Uncertain: true, Commits: true}
 		}
-		_, err := l.change(TopicPatch{Partitions: new(4)})
+		_, err := change(l, engine.TopicPatch{Partitions: new(4)})
 		require.ErrorIs(t, err, metastore.ErrUncertain)
-		l.sleep(3 * time.Second)
-		l.m.ClearFaults()
-		l.sleep(3 * time.Second)
-		l.sendNumbered("t", 3, 0, 1)
-		l.sleep(time.Second)
-		require.Len(t, l.drained("t", 3), 1)
+		l.Sleep(3 * time.Second)
+		l.Machine.ClearFaults()
+		l.Sleep(3 * time.Second)
+		sendNumbered(l, "t", 3, 0, 1)
+		l.Sleep(time.Second)
+		require.Len(t, l.DrainPartition("t", 3), 1)
 	})
 }

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/inflight"
 	"narad/internal/metastore"
@@ -75,8 +76,8 @@ func (c *imageRecorder) keep(i image, hash uint64) {
 // state is the part of a recovery's result that a second recovery must reproduce.
 type state struct {
 	topics []metastore.Topic
-	ends   map[Key]int64
-	seeded map[Key]inflight.State
+	ends   map[engine.Key]int64
+	seeded map[engine.Key]inflight.State
 	copies map[place]string
 }
 
@@ -261,7 +262,7 @@ func TestProofCrashCheckerDetectsViolations(t *testing.T) {
 	check(func(p *promise, _ *found) { p.tried = map[string]bool{} }, "never produced")
 	check(func(p *promise, _ *found) { p.accepted = append(p.accepted, "m99") }, "lost [m99]")
 	check(func(p *promise, _ *found) { clear(p.acked) }, "never acked")
-	check(func(p *promise, _ *found) { p.hw[Key{Topic: "t", Partition: 0}] = 99 }, "high watermark was 99")
+	check(func(p *promise, _ *found) { p.hw[engine.Key{Topic: "t", Partition: 0}] = 99 }, "high watermark was 99")
 	check(func(p *promise, f *found) { p.cached = map[place]bool{sortedPlaces(f.delivered)[0]: true} }, "redelivered")
 	check(func(p *promise, f *found) { f.err = errors.New("broken") }, "does not open")
 	check(func(p *promise, f *found) { f.skipped[place{}] = errors.New("broken") }, "unreadable")

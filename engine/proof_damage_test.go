@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"encoding/binary"
@@ -14,12 +14,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim/disk"
+	"narad/sim/enginetest"
 	"narad/wal"
 )
 
@@ -40,7 +42,7 @@ func specimens(t *testing.T) (list []*fixture) {
 	for i, name := range []string{"stopped", "crashed", "crashed later"} {
 		require.NoError(t, executeRun(i, d, nil, l, &next))
 		s := &fixture{name: name, disk: d.Clone(), promise: l.promise(), files: map[string][]byte{}}
-		root := openData(s.disk)
+		root := enginetest.OpenData(s.disk)
 		syncAll(root)
 		f, err := reopen(1, s.disk.Clone(), nil)
 		require.NoError(t, err)
@@ -51,7 +53,7 @@ func specimens(t *testing.T) (list []*fixture) {
 				s.stored[at] = id
 			}
 		}
-		walk(s.disk, func(path string, size int64) {
+		enginetest.Walk(s.disk, func(path string, size int64) {
 			path = strings.TrimPrefix(path, "data/")
 			b, err := vfs.ReadFile(root, path, 1<<20)
 			require.NoError(t, err)
@@ -66,24 +68,24 @@ func specimens(t *testing.T) (list []*fixture) {
 // syncAll makes everything durable.
 func syncAll(dir vfs.Dir) {
 	entries, err := dir.List()
-	must(err)
+	panicOn(err)
 	for _, e := range entries {
 		if e.Dir {
 			sub, err := dir.OpenDir(e.Name)
-			must(err)
+			panicOn(err)
 			syncAll(sub)
-			must(sub.Close())
+			panicOn(sub.Close())
 			continue
 		}
 		f, err := dir.Open(e.Name)
-		must(err)
-		must(f.Sync())
-		must(f.Close())
+		panicOn(err)
+		panicOn(f.Sync())
+		panicOn(f.Close())
 	}
-	must(dir.Sync())
+	panicOn(dir.Sync())
 }
 
-func must(err error) {
+func panicOn(err error) {
 	if err != nil {
 		panic(err)
 	}
@@ -91,20 +93,20 @@ func must(err error) {
 
 // overwrite replaces a file's contents, creating it if necessary.
 func overwrite(d *disk.Disk, path string, b []byte) {
-	root := openData(d)
+	root := enginetest.OpenData(d)
 	defer root.Close()
 	f, err := root.Open(path)
 	if err != nil {
 		f, err = root.Create(path)
 	}
-	must(err)
+	panicOn(err)
 	defer f.Close()
-	must(f.Truncate(int64(len(b))))
+	panicOn(f.Truncate(int64(len(b))))
 	if len(b) > 0 {
 		_, err = f.WriteAt(b, 0)
-		must(err)
+		panicOn(err)
 	}
-	must(f.Sync())
+	panicOn(f.Sync())
 	syncAll(root)
 }
 
@@ -228,9 +230,9 @@ func (s *fixture) namedAsLost(f *found) map[string]bool {
 			for _, d := range f.named {
 				if seq >= d.Next-d.Lost && seq < d.Next {
 					p, err := record.ParseProduce(payload)
-					must(err)
+					panicOn(err)
 					id, err := idOf(p.Payload)
-					must(err)
+					panicOn(err)
 					ids[id] = true
 				}
 			}
@@ -268,7 +270,7 @@ func typed(err error) bool {
 		ofFiles     *segment.DamageError
 		ofConsumer  *committer.CorruptError
 		ofMetastore *metastore.CorruptError
-		ofEngine    *CorruptError
+		ofEngine    *engine.CorruptError
 	)
 	return errors.As(err, &ofWAL) && ofWAL.File != "" || errors.As(err, &ofLog) && ofLog.File != "" ||
 		errors.As(err, &ofFiles) && ofFiles.File != "" ||
@@ -323,7 +325,7 @@ func (c opened) only(fits func(at place) bool) bool {
 }
 
 // key returns the partition that a file belongs to.
-func (s *fixture) key(path string) (k Key) {
+func (s *fixture) key(path string) (k engine.Key) {
 	if part := strings.Split(path, "/"); len(part) == 4 {
 		k.Topic = part[1]
 		fmt.Sscanf(part[2], "p%05d", &k.Partition)
@@ -348,7 +350,7 @@ func (c opened) beyondCut(path string, at place) bool {
 }
 
 // newest returns the partition of a file and its newest segment.
-func (c opened) newest(path string) (Key, string) {
+func (c opened) newest(path string) (engine.Key, string) {
 	k := c.key(path)
 	return k, c.last(fmt.Sprintf("topics/%s/p%05d/", k.Topic, k.Partition), ".log")
 }
@@ -503,15 +505,15 @@ func (s *fixture) names(path string, each func(damage)) {
 func (s *fixture) whole(path string, each func(damage)) {
 	change := func(to func(root vfs.Dir)) func(*disk.Disk) {
 		return func(d *disk.Disk) {
-			root := openData(d)
+			root := enginetest.OpenData(d)
 			defer root.Close()
-			must(root.Remove(path))
+			panicOn(root.Remove(path))
 			to(root)
 			syncAll(root)
 		}
 	}
 	each(damage{path: path, what: "removed", do: change(func(vfs.Dir) {})})
-	each(damage{path: path, what: directory, do: change(func(root vfs.Dir) { must(root.Mkdir(path)) })})
+	each(damage{path: path, what: directory, do: change(func(root vfs.Dir) { panicOn(root.Mkdir(path)) })})
 	each(damage{path: path, what: "emptied", do: func(d *disk.Disk) { overwrite(d, path, nil) }})
 	each(damage{path: path, what: unreadable, do: func(*disk.Disk) {}, hook: func(op disk.Op) error {
 		if op.Kind == disk.OpOpen && op.Path == path {

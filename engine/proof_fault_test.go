@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/private"
@@ -20,6 +21,7 @@ import (
 	"narad/inflight"
 	"narad/internal/testutil/testsize"
 	"narad/sim"
+	"narad/sim/enginetest"
 	"narad/wal"
 )
 
@@ -176,9 +178,9 @@ type trial struct {
 
 	// state of the current run
 	env    *env.Env
-	engine *core
+	engine *engine.Core
 	sticky error // the WAL has failed
-	leases []*Delivery
+	leases []*engine.Delivery
 	// latched is set once a directory sync has failed (vfs D7). No file can be created then, so
 	// messages may wait for the next run, and acks may not be stored.
 	latched bool
@@ -248,7 +250,7 @@ func (t *trial) boot(fn func()) (opened bool) {
 		o := proofOptions()
 		o.Env = e.WithFS(tapFS{e.FS(), t.tap})
 		o.Listener = t.observe
-		if t.engine, err = OpenCore("data", o); err == nil {
+		if t.engine, err = engine.OpenCore("data", o); err == nil {
 			opened = true
 			fn()
 		}
@@ -261,7 +263,7 @@ func (t *trial) boot(fn func()) (opened bool) {
 	return opened
 }
 
-func (t *trial) observe(v Event) {
+func (t *trial) observe(v engine.Event) {
 	if _, failed := v.(event.DirSyncFailed); failed {
 		t.latched = true
 	}
@@ -276,8 +278,8 @@ func (t *trial) observe(v Event) {
 }
 
 func (t *trial) create() {
-	_, err := t.engine.CreateTopic(TopicSpec{Name: "t", Partitions: 2, Visibility: 20 * time.Second})
-	t.expect("create topic", err, ErrTopicExists)
+	_, err := t.engine.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 2, Visibility: 20 * time.Second})
+	t.expect("create topic", err, engine.ErrTopicExists)
 }
 
 // produce sends n messages one by one, alternating between the two partitions.
@@ -286,15 +288,15 @@ func (t *trial) produce(n, size int) {
 		id := fmt.Sprintf("m%02d", t.next)
 		t.next++
 		t.oracle.trying([]string{id})
-		err := t.engine.Produce(Message{Topic: "t", Partition: Pin(int32(t.next % 2)), Payload: payload(id, size)})
+		err := t.engine.Produce(engine.Message{Topic: "t", Partition: engine.Pin(int32(t.next % 2)), Payload: payload(id, size)})
 		t.oracle.produced([]string{id}, err)
 		var failed *wal.FailedError
 		switch {
-		case t.sticky != nil && !errors.Is(err, ErrProduceFailed):
+		case t.sticky != nil && !errors.Is(err, engine.ErrProduceFailed):
 			t.failf("produce after the WAL has failed: %v", err) // WAL-11
-		case err == nil || errors.Is(err, ErrTopicNotFound) && t.kind != sim.OpAny: // its creation failed
-		case errors.Is(err, ErrDiskFull) && ioError(err) && !t.healed: // it recovers on its own
-		case !errors.Is(err, ErrProduceFailed) || !ioError(err):
+		case err == nil || errors.Is(err, engine.ErrTopicNotFound) && t.kind != sim.OpAny: // its creation failed
+		case errors.Is(err, engine.ErrDiskFull) && ioError(err) && !t.healed: // it recovers on its own
+		case !errors.Is(err, engine.ErrProduceFailed) || !ioError(err):
 			t.failf("produce: %w", err)
 		case errors.As(err, &failed):
 			t.sticky = err
@@ -306,14 +308,14 @@ func (t *trial) produce(n, size int) {
 func (t *trial) consume(n int, wait time.Duration) {
 	for range n {
 		d, err := t.engine.Consume(&private.ConsumeRequest{Topic: "t", Wait: wait})
-		if errors.Is(err, ErrTopicNotFound) && t.kind != sim.OpAny && !t.healed {
+		if errors.Is(err, engine.ErrTopicNotFound) && t.kind != sim.OpAny && !t.healed {
 			return
 		}
-		t.expect("consume", err, ErrEmpty)
+		t.expect("consume", err, engine.ErrEmpty)
 		if err != nil {
 			continue
 		}
-		at := place{Key{Topic: "t", Partition: d.Partition}, d.Offset}
+		at := place{engine.Key{Topic: "t", Partition: d.Partition}, d.Offset}
 		if _, again := t.oracle.settled[at]; again {
 			t.failf("%v was redelivered after its ack", at)
 		}
@@ -463,7 +465,7 @@ func (t *trial) finish(p promise) {
 	t.create()
 	f := newFound()
 	for n := range int32(2) {
-		f.drain(t.engine, Key{Topic: "t", Partition: n})
+		f.drain(t.engine, engine.Key{Topic: "t", Partition: n})
 	}
 	stats, err := t.engine.Stats("t")
 	if err != nil {
@@ -471,15 +473,15 @@ func (t *trial) finish(p promise) {
 		return
 	}
 	for end := t.env.Now().Add(5 * time.Second); t.env.Now() < end; t.env.Sleep(5 * time.Millisecond) {
-		if stored, _ := t.engine.wal.Checkpoint(); stored == t.engine.wal.Next() {
+		if stored, _ := t.engine.WAL().Checkpoint(); stored == t.engine.WAL().Next() {
 			break
 		}
 	}
 	for n := range int32(2) {
-		f.drain(t.engine, Key{Topic: "t", Partition: n})
-		k := Key{Topic: "t", Partition: n}
+		f.drain(t.engine, engine.Key{Topic: "t", Partition: n})
+		k := engine.Key{Topic: "t", Partition: n}
 		f.hw[k], f.ends[k] = stats[n].HighWatermark, stats[n].HighWatermark
-		m, _, err := mustTopic(t.engine, "t").Partitions()[n].Manifest(0, t.engine.retention.Clock())
+		m, _, err := mustTopic(t.engine, "t").Partitions()[n].Manifest(0, t.engine.Retention().Clock())
 		if err != nil {
 			t.failf("the acks of %v: %w", k, err)
 		}
@@ -572,21 +574,21 @@ func TestProofFailedCommitMeetsFirstConsume(t *testing.T) {
 		m := w.Machine("n1", sim.MachineConfig{})
 		m.Boot(func(e *env.Env) {
 			defer w.Stop()
-			engine, err := OpenCore("data", Options{Env: e, Listener: func(v Event) {
+			core, err := engine.OpenCore("data", engine.Options{Env: e, Listener: func(v engine.Event) {
 				if _, ok := v.(dispatch.DispatchFailed); ok {
 					met++
 				}
 			}})
 			if err == nil {
-				_, err = engine.CreateTopic(one(0))
+				_, err = core.CreateTopic(enginetest.PlainSpec(0))
 			}
-			m.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: named(".log")})
+			m.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: enginetest.HasSuffix(".log")})
 			if err == nil {
-				err = engine.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("m")})
+				err = core.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("m")})
 			}
 			e.Sleep(time.Duration(seed%100) * 100 * time.Microsecond)
 			for end := e.Now().Add(200 * time.Millisecond); err == nil && e.Now() < end; e.Sleep(time.Millisecond) {
-				if _, err = engine.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)}); errors.Is(err, ErrEmpty) || ioError(err) {
+				if _, err = core.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)}); errors.Is(err, engine.ErrEmpty) || ioError(err) {
 					err = nil
 				}
 			}

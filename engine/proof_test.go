@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/private"
@@ -21,6 +22,7 @@ import (
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/enginetest"
 	"narad/wal"
 )
 
@@ -32,7 +34,7 @@ import (
 func sampled(i, short, medium int) bool { return i%testsize.Pick(short, medium, 1) == 0 }
 
 // proofOptions make segments roll after a few messages.
-func proofOptions() Options { return Options{SegmentBytes: 4096, WALSegmentBytes: 4096} }
+func proofOptions() engine.Options { return engine.Options{SegmentBytes: 4096, WALSegmentBytes: 4096} }
 
 // payload returns a message of the given size with a unique ID.
 func payload(id string, size int) []byte {
@@ -50,7 +52,7 @@ func idOf(body []byte) (string, error) {
 
 // place is where a copy of a message is stored.
 type place struct {
-	Key    Key
+	Key    engine.Key
 	Offset int64
 }
 
@@ -73,16 +75,16 @@ type oracle struct {
 	holds      map[place]string      // what consumers received from each place
 	settled    map[place]env.Instant // when it was acked
 	durableAck map[place]bool        // a graceful stop covers the ack
-	hw         map[Key]int64
-	loud       []Event // failures and losses that were reported
+	hw         map[engine.Key]int64
+	loud       []engine.Event // failures and losses that were reported
 }
 
 func newOracle() *oracle {
 	return &oracle{accepted: map[string]bool{}, tried: map[string]bool{}, holds: map[place]string{},
-		settled: map[place]env.Instant{}, durableAck: map[place]bool{}, hw: map[Key]int64{}}
+		settled: map[place]env.Instant{}, durableAck: map[place]bool{}, hw: map[engine.Key]int64{}}
 }
 
-func (l *oracle) observe(v Event) {
+func (l *oracle) observe(v engine.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch v := v.(type) {
@@ -149,7 +151,7 @@ func (l *oracle) trying(ids []string) {
 }
 
 // consumed records a place's contents, which must never change.
-func (l *oracle) consumed(d *Delivery) error {
+func (l *oracle) consumed(d *engine.Delivery) error {
 	id, err := idOf(d.Payload)
 	if err != nil {
 		return err
@@ -157,7 +159,7 @@ func (l *oracle) consumed(d *Delivery) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.version++
-	at := place{Key{Topic: d.Topic, Partition: d.Partition}, d.Offset}
+	at := place{engine.Key{Topic: d.Topic, Partition: d.Partition}, d.Offset}
 	if was, seen := l.holds[at]; seen && was != id {
 		return fmt.Errorf("%v held %s and holds %s now", at, was, id)
 	}
@@ -184,7 +186,7 @@ type promise struct {
 	cached     map[place]bool // the subset that must be settled after a process crash
 	durableAck map[place]bool // the subset that must be settled after a power loss
 	stopped    map[place]bool // the subset covered by a graceful shutdown
-	hw         map[Key]int64
+	hw         map[engine.Key]int64
 }
 
 // promise returns the current guarantees.
@@ -246,28 +248,28 @@ type found struct {
 	err         error // returned by Open
 	clean       bool
 	topics      []metastore.Topic
-	hw          map[Key]int64 // recovered
-	ends        map[Key]int64 // after everything accepted was dispatched
-	seeded      map[Key]inflight.State
-	reports     map[Key]bool // consumer state with a slot or file that counted as damaged
+	hw          map[engine.Key]int64 // recovered
+	ends        map[engine.Key]int64 // after everything accepted was dispatched
+	seeded      map[engine.Key]inflight.State
+	reports     map[engine.Key]bool // consumer state with a slot or file that counted as damaged
 	delivered   map[place]string
 	handles     map[place]inflight.Handle // of the last deliveries
 	skipped     map[place]error           // CorruptSkipped
-	refused     map[Key]error             // partitions that cannot be consumed
+	refused     map[engine.Key]error      // partitions that cannot be consumed
 	altered     error                     // a message whose contents changed
-	loud        []Event                   // unexpected events
-	quarantined []Event                   // directories that belong to no topic
-	cut         []Event                   // file tails that were treated as incomplete writes
+	loud        []engine.Event            // unexpected events
+	quarantined []engine.Event            // directories that belong to no topic
+	cut         []engine.Event            // file tails that were treated as incomplete writes
 	parked      bool                      // there was a spill log
 	named       []wal.Damaged             // WAL records reported as corrupt
 }
 
 func newFound() *found {
-	return &found{hw: map[Key]int64{}, ends: map[Key]int64{}, seeded: map[Key]inflight.State{}, reports: map[Key]bool{}, delivered: map[place]string{},
-		handles: map[place]inflight.Handle{}, skipped: map[place]error{}, refused: map[Key]error{}}
+	return &found{hw: map[engine.Key]int64{}, ends: map[engine.Key]int64{}, seeded: map[engine.Key]inflight.State{}, reports: map[engine.Key]bool{}, delivered: map[place]string{},
+		handles: map[place]inflight.Handle{}, skipped: map[place]error{}, refused: map[engine.Key]error{}}
 }
 
-func (f *found) observe(v Event) {
+func (f *found) observe(v engine.Event) {
 	switch v := v.(type) {
 	case event.Opened:
 		f.clean = v.Clean
@@ -304,41 +306,41 @@ func (f *found) observe(v Event) {
 
 // explore opens the data directory, waits for dispatching to finish, and consumes everything
 // without acking. The engine stays open.
-func explore(e *env.Env, o Options) (*found, *core) {
+func explore(e *env.Env, o engine.Options) (*found, *engine.Core) {
 	f := newFound()
 	var mu sync.Mutex
 	o.Env = e
-	o.Listener = func(v Event) {
+	o.Listener = func(v engine.Event) {
 		mu.Lock()
 		defer mu.Unlock()
 		f.observe(v)
 	}
-	engine, err := OpenCore("data", o)
+	core, err := engine.OpenCore("data", o)
 	if err != nil {
 		f.err = err
 		return f, nil
 	}
 	for end := e.Now().Add(5 * time.Second); e.Now() < end; e.Sleep(5 * time.Millisecond) {
-		if stored, _ := engine.wal.Checkpoint(); stored == engine.wal.Next() && len(engine.SpillLogs()) == 0 {
+		if stored, _ := core.WAL().Checkpoint(); stored == core.WAL().Next() && len(core.SpillLogs()) == 0 {
 			break
 		}
 	}
-	f.topics = engine.Topics("", 100)
+	f.topics = core.Topics("", 100)
 	for _, t := range f.topics {
 		for p := range t.Partitions {
-			f.drain(engine, Key{Topic: t.Name, Partition: p})
+			f.drain(core, engine.Key{Topic: t.Name, Partition: p})
 		}
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	return f, engine
+	return f, core
 }
 
-func (f *found) drain(e *core, k Key) {
+func (f *found) drain(e *engine.Core, k engine.Key) {
 	for {
-		list, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: k.Topic, Partition: Pin(k.Partition)}, MaxConsumeBatch, nil)
+		list, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: k.Topic, Partition: engine.Pin(k.Partition)}, engine.MaxConsumeBatch, nil)
 		if err != nil {
-			if !errors.Is(err, ErrEmpty) {
+			if !errors.Is(err, engine.ErrEmpty) {
 				f.refused[k] = err
 			}
 			return
@@ -445,9 +447,9 @@ func (f *found) check(p promise) error {
 type driver struct {
 	oracle *oracle
 	env    *env.Env
-	engine *core
+	engine *engine.Core
 	next   *int // number of the next message
-	leases []*Delivery
+	leases []*engine.Delivery
 }
 
 func (s *driver) open() error {
@@ -456,11 +458,11 @@ func (s *driver) open() error {
 	s.oracle.mu.Unlock()
 	o := s.options()
 	var err error
-	s.engine, err = OpenCore("data", o)
+	s.engine, err = engine.OpenCore("data", o)
 	return err
 }
 
-func (s *driver) options() Options {
+func (s *driver) options() engine.Options {
 	o := proofOptions()
 	o.Env, o.Listener = s.env, s.oracle.observe
 	return o
@@ -469,10 +471,10 @@ func (s *driver) options() Options {
 // produce stores n messages in one batch, alternating between the two partitions.
 func (s *driver) produce(n, size int) error {
 	var ids []string
-	var batch []Message
+	var batch []engine.Message
 	for range n {
 		id := fmt.Sprintf("m%02d", *s.next)
-		batch = append(batch, Message{Topic: "t", Partition: Pin(int32(*s.next % 2)), Payload: payload(id, size)})
+		batch = append(batch, engine.Message{Topic: "t", Partition: engine.Pin(int32(*s.next % 2)), Payload: payload(id, size)})
 		ids = append(ids, id)
 		*s.next++
 	}
@@ -531,7 +533,7 @@ var scriptRuns = []func(s *driver) error{
 		return first(
 			s.open,
 			func() error {
-				_, err := s.engine.CreateTopic(TopicSpec{Name: "t", Partitions: 2, Visibility: 20 * time.Second})
+				_, err := s.engine.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 2, Visibility: 20 * time.Second})
 				return err
 			},
 			func() error { return s.produce(2, 40) },
@@ -616,7 +618,7 @@ func TestProofScript(t *testing.T) {
 		}
 	}
 	files := map[string]int64{}
-	walk(d, func(path string, size int64) { files[path] = size })
+	enginetest.Walk(d, func(path string, size int64) { files[path] = size })
 	for _, want := range []string{".wal", "/checkpoint", ".log", "/consumer.ahead", "/consumer.offset", "/topics.journal"} {
 		n := 0
 		for path := range files { // order-free: counting

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"testing"
@@ -6,36 +6,38 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/enginetest"
 )
 
 // WAL-21, WAL-22, Q-46: a single node reroutes around a damaged partition until it is repaired.
 func TestRerouteAroundDamage(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 3})
-		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
-		l.sendNumbered("t", 0, 0, 10)
-		l.sleep(dispatch.RerouteAfter - 500*time.Millisecond)
-		require.Empty(t, l.drained("t", 1))
-		l.sleep(time.Second)
-		require.Equal(t, numbered(0, 10), l.drained("t", 1))
-		l.sleep(2 * time.Second) // the partition responds to probes, but still rejects records
-		l.sendNumbered("t", 0, 10, 20)
-		l.sleep(500 * time.Millisecond)
-		require.Equal(t, numbered(10, 20), l.drained("t", 1))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 3})
+		l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: enginetest.SegmentsOf("p00000")})
+		sendNumbered(l, "t", 0, 0, 10)
+		l.Sleep(dispatch.RerouteAfter - 500*time.Millisecond)
+		require.Empty(t, l.DrainPartition("t", 1))
+		l.Sleep(time.Second)
+		require.Equal(t, numbered(0, 10), l.DrainPartition("t", 1))
+		l.Sleep(2 * time.Second) // the partition responds to probes, but still rejects records
+		sendNumbered(l, "t", 0, 10, 20)
+		l.Sleep(500 * time.Millisecond)
+		require.Equal(t, numbered(10, 20), l.DrainPartition("t", 1))
 
-		l.m.ClearFaults()
-		l.sleep(2 * time.Second)
-		l.sendNumbered("t", 0, 20, 30)
-		l.sleep(15 * time.Second)
-		require.Equal(t, numbered(20, 30), l.drained("t", 0))
-		require.Zero(t, count[dispatch.SpillBegan](l))
-		require.Equal(t, 1, count[dispatch.RerouteEnded](l))
-		l.close()
+		l.Machine.ClearFaults()
+		l.Sleep(2 * time.Second)
+		sendNumbered(l, "t", 0, 20, 30)
+		l.Sleep(15 * time.Second)
+		require.Equal(t, numbered(20, 30), l.DrainPartition("t", 0))
+		require.Zero(t, enginetest.Count[dispatch.SpillBegan](l))
+		require.Equal(t, 1, enginetest.Count[dispatch.RerouteEnded](l))
+		l.Close()
 	})
 }
 

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/private"
@@ -21,110 +22,111 @@ import (
 	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/enginetest"
 )
 
 // backUpMetastore copies a stopped engine's metastore, and returns a function that restores it.
-func (l *lab) backUpMetastore() (restore func()) {
+func backUpMetastore(l *enginetest.Lab) (restore func()) {
 	open := func(path string) vfs.Dir {
-		dir, err := disk.FS(l.m.Disk()).OpenRoot(path, false)
-		require.NoError(l.t, err)
+		dir, err := disk.FS(l.Machine.Disk()).OpenRoot(path, false)
+		require.NoError(l.T, err)
 		return dir
 	}
-	dir, files := open("data/"+metastoreDirName), map[string][]byte{}
+	dir, files := open("data/"+engine.MetastoreDirName), map[string][]byte{}
 	defer dir.Close()
 	entries, err := dir.List()
-	require.NoError(l.t, err)
+	require.NoError(l.T, err)
 	for _, entry := range entries {
 		files[entry.Name], err = vfs.ReadFile(dir, entry.Name, 1<<24)
-		require.NoError(l.t, err)
+		require.NoError(l.T, err)
 	}
 	return func() {
-		root, dir := open("data"), open("data/"+metastoreDirName)
+		root, dir := open("data"), open("data/"+engine.MetastoreDirName)
 		defer root.Close()
 		defer dir.Close()
 		for _, entry := range entries {
-			require.NoError(l.t, vfs.ReplaceFile(dir, entry.Name, files[entry.Name]))
+			require.NoError(l.T, vfs.ReplaceFile(dir, entry.Name, files[entry.Name]))
 		}
-		require.NoError(l.t, statefile.RemoveCleanMark(root))
+		require.NoError(l.T, statefile.RemoveCleanMark(root))
 	}
 }
 
 // rollbackCase is a script in which the engine starts once with a metastore that lacks topic t's
 // incarnation, none of whose messages has reached its partition.
 type rollbackCase struct {
-	purged bool          // the older metastore knows an earlier incarnation
-	wait   time.Duration // between the produces and the stop
-	fault  func(*lab)    // before the start with the older metastore
-	change func(*lab)    // after that start
+	purged bool                  // the older metastore knows an earlier incarnation
+	wait   time.Duration         // between the produces and the stop
+	fault  func(*enginetest.Lab) // before the start with the older metastore
+	change func(*enginetest.Lab) // after that start
 }
 
 // play requires all messages to be delivered once the newer metastore is back.
 func (r rollbackCase) play(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		spec := TopicSpec{Name: "t", Partitions: 1}
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "other"})
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		spec := engine.TopicSpec{Name: "t", Partitions: 1}
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "other"})
 		if r.purged {
-			l.topic(spec)
+			l.CreateTopic(spec)
 		}
-		l.close()
-		older := l.backUpMetastore()
-		if l.mustBoot(); r.purged {
-			l.purge("t")
+		l.Close()
+		older := backUpMetastore(l)
+		if l.MustBoot(); r.purged {
+			l.PurgeTopic("t")
 		} else {
-			l.topic(spec)
+			l.CreateTopic(spec)
 		}
-		l.sleep(time.Second)
-		l.hide("topics/t/p00000")
-		l.sendNumbered("t", 0, 0, 10)
-		l.sleep(r.wait)
-		require.Equal(t, r.wait > spillAfter, len(l.engine.SpillLogs()) == 1)
-		l.m.CrashProcess()
-		l.m.ClearFaults()
-		newer := l.backUpMetastore()
+		l.Sleep(time.Second)
+		l.Hide("topics/t/p00000")
+		sendNumbered(l, "t", 0, 0, 10)
+		l.Sleep(r.wait)
+		require.Equal(t, r.wait > dispatch.SpillAfter, len(l.Engine.SpillLogs()) == 1)
+		l.Machine.CrashProcess()
+		l.Machine.ClearFaults()
+		newer := backUpMetastore(l)
 
 		if older(); r.fault != nil {
 			r.fault(l)
 		}
-		if l.boot(Options{}) == nil {
-			if l.m.ClearFaults(); r.change != nil {
+		if l.Boot(engine.Options{}) == nil {
+			if l.Machine.ClearFaults(); r.change != nil {
 				r.change(l)
 			}
-			l.sleep(recheckInterval + 2*spillAfter)
+			l.Sleep(engine.RecheckInterval + 2*dispatch.SpillAfter)
 		}
-		l.m.CrashProcess()
-		l.m.ClearFaults()
+		l.Machine.CrashProcess()
+		l.Machine.ClearFaults()
 
 		newer()
-		l.mustBoot()
-		l.sleep(time.Minute)
-		require.Equal(t, numbered(0, 10), l.drained("t", 0))
+		l.MustBoot()
+		l.Sleep(time.Minute)
+		require.Equal(t, numbered(0, 10), l.DrainPartition("t", 0))
 	})
 }
 
 // Starting with an older metastore discards no message in the WAL or a spill log, even after a
 // purge or if any operation on the topic directories fails.
 func TestOlderMetastoreDiscardsNothing(t *testing.T) {
-	create := func(l *lab) { l.topic(TopicSpec{Name: "t"}) }
+	create := func(l *enginetest.Lab) { l.CreateTopic(engine.TopicSpec{Name: "t"}) }
 	scripts := map[string]rollbackCase{
 		"created":            {},
 		"created twice":      {change: create},
 		"purged":             {purged: true},
-		"purged and deleted": {purged: true, change: func(l *lab) { l.delete("t") }},
+		"purged and deleted": {purged: true, change: func(l *enginetest.Lab) { l.DeleteTopic("t") }},
 	}
 	for name, r := range scripts {
-		for _, r.wait = range []time.Duration{0, 2 * spillAfter} {
+		for _, r.wait = range []time.Duration{0, 2 * dispatch.SpillAfter} {
 			name := fmt.Sprint(name, " ", r.wait)
 			t.Run(name, r.play)
 			for _, path := range []string{"topics", "topics/t", "topics/t/incarnation"} {
 				for call := 1; call <= testsize.Pick(1, 3, 8); call++ {
 					r := r
-					r.fault = func(l *lab) { l.m.ArmFault(sim.FailRetryable, sim.OpAny, "data/"+path, call) }
+					r.fault = func(l *enginetest.Lab) { l.Machine.ArmFault(sim.FailRetryable, sim.OpAny, "data/"+path, call) }
 					t.Run(fmt.Sprint(name, " ", path, " ", call), r.play)
 				}
 			}
 			r := r
-			r.fault = func(l *lab) { l.hide("topics/t") }
+			r.fault = func(l *enginetest.Lab) { l.Hide("topics/t") }
 			t.Run(name+" unreadable", r.play)
 		}
 	}
@@ -133,10 +135,10 @@ func TestOlderMetastoreDiscardsNothing(t *testing.T) {
 // A purge's new directory was not yet in place. It is quarantined, and found again with the newer
 // metastore.
 func TestOlderMetastoreMeetsAnIncompletePurge(t *testing.T) {
-	rollbackCase{purged: true, fault: func(l *lab) {
-		info, _ := l.engine.meta.Get("t")
+	rollbackCase{purged: true, fault: func(l *enginetest.Lab) {
+		info, _ := l.Engine.Metastore().Get("t")
 		next := topicdir.NextName(info)
-		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t", next)) })
+		l.EditTopics(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t", next)) })
 	}}.play(t)
 }
 
@@ -147,26 +149,26 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 	require.NoError(t, err)
 	defer root.Close()
 	run := func(topics ...string) {
-		e, err := OpenCore(dir, Options{})
+		e, err := engine.OpenCore(dir, engine.Options{})
 		require.NoError(t, err)
 		for _, name := range topics {
-			_, err := e.CreateTopic(TopicSpec{Name: name})
+			_, err := e.CreateTopic(engine.TopicSpec{Name: name})
 			require.NoError(t, err)
-			require.NoError(t, e.Produce(Message{Topic: name, Payload: []byte(name)}))
+			require.NoError(t, e.Produce(engine.Message{Topic: name, Payload: []byte(name)}))
 		}
 		require.NoError(t, e.Close())
 	}
 	run("early")
 	files := map[string][]byte{}
 	for _, name := range []string{metastore.SnapshotFile, metastore.JournalFile} {
-		d, err := root.OpenDir(metastoreDirName)
+		d, err := root.OpenDir(engine.MetastoreDirName)
 		require.NoError(t, err)
 		files[name], err = vfs.ReadFile(d, name, 1<<20)
 		require.NoError(t, err)
 		require.NoError(t, d.Close())
 	}
 	run("late")
-	d, err := root.OpenDir(metastoreDirName)
+	d, err := root.OpenDir(engine.MetastoreDirName)
 	require.NoError(t, err)
 	late := map[string][]byte{}
 	for name, b := range files {
@@ -174,18 +176,20 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, vfs.ReplaceFile(d, name, b))
 	}
-	_, err = OpenCore(dir, Options{})
-	var corrupt *CorruptError
+	_, err = engine.OpenCore(dir, engine.Options{})
+	var corrupt *engine.CorruptError
 	require.ErrorAs(t, err, &corrupt)
-	require.Equal(t, metastoreDirName, corrupt.File)
-	_, err = OpenCore(dir, Options{optionsInternals: optionsInternals{Metastore: metastoretest.NewStore()}})
+	require.Equal(t, engine.MetastoreDirName, corrupt.File)
+	var external engine.Options
+	external.Metastore = metastoretest.NewStore()
+	_, err = engine.OpenCore(dir, external)
 	require.ErrorAs(t, err, &corrupt)
 
 	for name, b := range late { // restored
 		require.NoError(t, vfs.ReplaceFile(d, name, b))
 	}
 	require.NoError(t, d.Close())
-	e, err := OpenCore(dir, Options{})
+	e, err := engine.OpenCore(dir, engine.Options{})
 	require.NoError(t, err)
 	for _, name := range []string{"early", "late"} {
 		got, err := e.Consume(&private.ConsumeRequest{Topic: name, Wait: 10 * time.Second})
@@ -200,57 +204,57 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 // backlog until it has caught up.
 func TestOlderClusterMetastoreDiscardsNothing(t *testing.T) {
 	for _, has := range []string{"the partition", "the directory", "nothing"} {
-		inTrio(t, Options{}, func(c *trio) {
-			older, owner := c.meta, has == "the partition"
-			noMkdir := sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: contains("topics/")}
-			for _, n := range c.nodes {
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			older, owner := c.Meta, has == "the partition"
+			noMkdir := sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: enginetest.Contains("topics/")}
+			for _, n := range c.Nodes {
 				if has == "nothing" {
-					n.m.SetFaults(noMkdir)
+					n.Machine.SetFaults(noMkdir)
 				}
 			}
-			c.leader.topic(one(0))
-			c.sleep(time.Second)
-			fits := func(n *peer) bool { return n.partition().Here() == owner }
-			n := c.nodes[slices.IndexFunc(c.nodes, fits)]
+			c.Leader.CreateTopic(enginetest.PlainSpec(0))
+			c.Sleep(time.Second)
+			fits := func(n *enginetest.Peer) bool { return firstPartition(n.Lab).Here() == owner }
+			n := c.Nodes[slices.IndexFunc(c.Nodes, fits)]
 			if owner {
-				n.hide("topics/t/p00000")
+				n.Hide("topics/t/p00000")
 			}
-			n.sendNumbered("t", 0, 0, 10)
-			c.await("the spill", func() bool { return len(n.engine.SpillLogs()) > 0 })
-			c.sleep(time.Second)
-			for _, n := range c.nodes {
-				n.m.CrashProcess()
-				n.m.ClearFaults()
+			sendNumbered(n.Lab, "t", 0, 0, 10)
+			c.Await("the spill", func() bool { return len(n.Engine.SpillLogs()) > 0 })
+			c.Sleep(time.Second)
+			for _, n := range c.Nodes {
+				n.Machine.CrashProcess()
+				n.Machine.ClearFaults()
 			}
-			start := n.m.Disk().Clone()
+			start := n.Machine.Disk().Clone()
 
 			// Without a rollback, a deletion leaves nothing.
-			c.leader.up()
-			c.leader.delete("t")
-			c.leader.m.CrashProcess()
-			n.m.ReplaceDisk(start.Clone())
-			n.up()
-			c.await("the discard", func() bool { return len(n.engine.SpillLogs()) == 0 })
-			n.call(func(e *core) { require.Empty(t, e.Quarantined()) })
+			c.Leader.Up()
+			c.Leader.DeleteTopic("t")
+			c.Leader.Machine.CrashProcess()
+			n.Machine.ReplaceDisk(start.Clone())
+			n.Up()
+			c.Await("the discard", func() bool { return len(n.Engine.SpillLogs()) == 0 })
+			n.Call(func(e *engine.Core) { require.Empty(t, e.Quarantined()) })
 
 			for nth, calls := 0, 0; calls >= nth-1; nth++ {
-				n.m.CrashProcess()
-				n.m.ReplaceDisk(start.Clone())
-				c.meta, c.metaErr = older, metastore.ErrNoLeader
-				n.up()
-				c.sleep(time.Second)
-				require.EqualValues(t, 10, n.engine.Backlog())
+				n.Machine.CrashProcess()
+				n.Machine.ReplaceDisk(start.Clone())
+				c.Meta, c.MetaErr = older, metastore.ErrNoLeader
+				n.Up()
+				c.Sleep(time.Second)
+				require.EqualValues(t, 10, n.Engine.Backlog())
 
-				calls, c.metaErr = 0, nil
-				n.m.AimFault(sim.FailRetryable, sim.OpAny, func(path string) bool {
+				calls, c.MetaErr = 0, nil
+				n.Machine.AimFault(sim.FailRetryable, sim.OpAny, func(path string) bool {
 					if strings.HasPrefix(path, "data/topics") {
 						calls++
 					}
 					return calls == nth && nth > 0
 				})
-				c.sleep(5 * time.Second)
-				n.m.ClearFaults()
-				n.call(func(e *core) {
+				c.Sleep(5 * time.Second)
+				n.Machine.ClearFaults()
+				n.Call(func(e *engine.Core) {
 					require.Len(t, e.SpillLogs(), 1, "call %d", nth)
 					require.EqualValues(t, 10, e.SpillLogs()[0].Messages, "call %d", nth)
 					require.Equal(t, has != "nothing", len(e.Quarantined()) == 1, "call %d", nth)
@@ -263,62 +267,62 @@ func TestOlderClusterMetastoreDiscardsNothing(t *testing.T) {
 
 // A topic that leaves a running node's metastore without a topic tombstone keeps its messages.
 func TestTopicWithoutATombstoneIsQuarantined(t *testing.T) {
-	inMove(t, false, func(s *moveSource) {
-		s.decide(metastore.Change{
-			Op: "delete", Topic: &metastore.Topic{Name: "t", ID: s.at.Incarnation},
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
+		s.Decide(metastore.Change{
+			Op: "delete", Topic: &metastore.Topic{Name: "t", ID: s.At.Incarnation},
 		})
-		s.sleep(5 * time.Second)
-		s.call(func(e *core) { require.Len(t, e.Quarantined(), 1) })
+		s.Sleep(5 * time.Second)
+		s.Call(func(e *engine.Core) { require.Len(t, e.Quarantined(), 1) })
 	})
 }
 
 // The messages of an unknown topic that has no directory are reported at every start, with the
 // command that gets them back. An operator abandons them by removing their spill log.
 func TestHeldMessagesCanBeAbandoned(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.call(func(e *core) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.Call(func(e *engine.Core) {
 			unknown := record.Produce{Topic: "t", Incarnation: "0123456789abcdef", Payload: []byte("x")}
-			_, err := e.wal.Append(record.AppendProduce(nil, unknown))
+			_, err := e.WAL().Append(record.AppendProduce(nil, unknown))
 			require.NoError(t, err)
 		})
-		l.sleep(2 * spillAfter)
-		require.ErrorContains(t, eventsOf[dispatch.RecordHeld](l)[0].Err, "narad salvage")
-		stops["graceful"](l)
-		kept := eventsOf[event.DirectoryKept](l)
+		l.Sleep(2 * dispatch.SpillAfter)
+		require.ErrorContains(t, enginetest.EventsOf[dispatch.RecordHeld](l)[0].Err, "narad salvage")
+		enginetest.Restarts["graceful"](l)
+		kept := enginetest.EventsOf[event.DirectoryKept](l)
 		require.Len(t, kept, 1)
 
-		l.sleep(2 * spillAfter)
-		l.close()
-		l.tamper(kept[0].Path, vfs.RemoveAll)
-		l.mustBoot()
-		require.Empty(t, l.engine.SpillLogs())
+		l.Sleep(2 * dispatch.SpillAfter)
+		l.Close()
+		l.Tamper(kept[0].Path, vfs.RemoveAll)
+		l.MustBoot()
+		require.Empty(t, l.Engine.SpillLogs())
 	})
 }
 
 // A state may be older than the directories until the leader has confirmed it, and says nothing
 // about a volume that it does not know.
 func TestDoubtfulStateChangesNoDirectory(t *testing.T) {
-	for name, doubt := range map[string]func(s *moveSource){
-		"unconfirmed": func(s *moveSource) {
-			s.decide(metastore.Flip(s.at))
-			s.c.metaErr = metastore.ErrNoLeader
+	for name, doubt := range map[string]func(s *enginetest.MoveSource){
+		"unconfirmed": func(s *enginetest.MoveSource) {
+			s.Decide(metastore.Flip(s.At))
+			s.Trio.MetaErr = metastore.ErrNoLeader
 		},
-		"no member record": func(s *moveSource) { s.c.meta = &metastore.State{} },
+		"no member record": func(s *enginetest.MoveSource) { s.Trio.Meta = &metastore.State{} },
 	} {
-		inMove(t, false, func(s *moveSource) {
-			for _, n := range s.c.nodes {
-				n.m.CrashProcess()
+		enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
+			for _, n := range s.Trio.Nodes {
+				n.Machine.CrashProcess()
 			}
-			actual := s.c.meta
+			actual := s.Trio.Meta
 			doubt(s)
-			s.up()
-			s.sleep(3 * time.Second)
-			s.m.CrashProcess()
-			s.c.meta, s.c.metaErr = actual, nil
-			s.up()
-			s.sleep(time.Second)
-			require.Len(t, s.drained("t", 0), 3, name)
+			s.Up()
+			s.Sleep(3 * time.Second)
+			s.Machine.CrashProcess()
+			s.Trio.Meta, s.Trio.MetaErr = actual, nil
+			s.Up()
+			s.Sleep(time.Second)
+			require.Len(t, s.DrainPartition("t", 0), 3, name)
 		})
 	}
 }

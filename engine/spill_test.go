@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"errors"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/env"
 	"narad/env/vfs"
@@ -20,19 +21,20 @@ import (
 	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/enginetest"
 )
 
 // checkpoint returns the WAL's checkpoint and its end.
-func (l *lab) checkpoint() (done, next uint64) {
-	done, _ = l.engine.wal.Checkpoint()
-	return done, l.engine.wal.Next()
+func checkpoint(l *enginetest.Lab) (done, next uint64) {
+	done, _ = l.Engine.WAL().Checkpoint()
+	return done, l.Engine.WAL().Next()
 }
 
-func (l *lab) sendNumbered(topic string, partition int32, from, to int) {
-	l.t.Helper()
-	l.call(func(e *core) {
+func sendNumbered(l *enginetest.Lab, topic string, partition int32, from, to int) {
+	l.T.Helper()
+	l.Call(func(e *engine.Core) {
 		for i := from; i < to; i++ {
-			require.NoError(l.t, e.Produce(Message{Topic: topic, Partition: Pin(partition), Payload: fmt.Appendf(nil, "%04d", i)}))
+			require.NoError(l.T, e.Produce(engine.Message{Topic: topic, Partition: engine.Pin(partition), Payload: fmt.Appendf(nil, "%04d", i)}))
 		}
 	})
 }
@@ -48,64 +50,64 @@ func numbered(from, to int) (want []string) {
 // log, which survives restarts, and the WAL checkpoint passes them. When it recovers it gets all of
 // them once and in order, and the spill log is removed.
 func TestSpill(t *testing.T) {
-	for _, name := range slices.Sorted(maps.Keys(stops)) {
+	for _, name := range slices.Sorted(maps.Keys(enginetest.Restarts)) {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(l *lab) {
-				l.mustBoot()
-				l.topic(TopicSpec{Name: "t", Partitions: 1})
-				l.topic(TopicSpec{Name: "u", Partitions: 2})
-				l.sendNumbered("t", 0, 0, 10)
-				l.sleep(time.Second)
-				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
-				l.sendNumbered("t", 0, 10, 30)
-				l.sendNumbered("u", 1, 0, 10)
-				l.sleep(spillAfter + 2*time.Second)
-				done, next := l.checkpoint()
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				l.MustBoot()
+				l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+				l.CreateTopic(engine.TopicSpec{Name: "u", Partitions: 2})
+				sendNumbered(l, "t", 0, 0, 10)
+				l.Sleep(time.Second)
+				l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: enginetest.SegmentsOf("p00000")})
+				sendNumbered(l, "t", 0, 10, 30)
+				sendNumbered(l, "u", 1, 0, 10)
+				l.Sleep(dispatch.SpillAfter + 2*time.Second)
+				done, next := checkpoint(l)
 				require.Equal(t, next, done)
-				require.Equal(t, 1, count[dispatch.SpillBegan](l))
-				require.Equal(t, numbered(0, 10), l.drained("u", 1))
-				parked := l.engine.SpillLogs()
+				require.Equal(t, 1, enginetest.Count[dispatch.SpillBegan](l))
+				require.Equal(t, numbered(0, 10), l.DrainPartition("u", 1))
+				parked := l.Engine.SpillLogs()
 				require.Len(t, parked, 1)
 				require.EqualValues(t, 20, parked[0].Messages)
 				require.NotZero(t, parked[0].SinceMs)
 				require.ErrorIs(t, parked[0].Err, syscall.EIO)
-				l.sleep(2 * time.Second) // the acks are durable
+				l.Sleep(2 * time.Second) // the acks are durable
 
-				stops[name](l)
-				l.sendNumbered("t", 0, 30, 40)
-				l.sendNumbered("u", 1, 10, 20)
-				l.sleep(2 * time.Second)
-				require.Equal(t, numbered(10, 20), l.drained("u", 1), "acked messages stay away")
-				done, next = l.checkpoint()
+				enginetest.Restarts[name](l)
+				sendNumbered(l, "t", 0, 30, 40)
+				sendNumbered(l, "u", 1, 10, 20)
+				l.Sleep(2 * time.Second)
+				require.Equal(t, numbered(10, 20), l.DrainPartition("u", 1), "acked messages stay away")
+				done, next = checkpoint(l)
 				require.Equal(t, next, done)
-				require.EqualValues(t, 30, l.engine.SpillLogs()[0].Messages)
-				stops[name](l)
+				require.EqualValues(t, 30, l.Engine.SpillLogs()[0].Messages)
+				enginetest.Restarts[name](l)
 
-				l.m.ClearFaults()
-				l.sleep(emptyRetryMax + time.Second)
-				l.sendNumbered("t", 0, 40, 50)
-				l.sleep(time.Second)
-				require.Equal(t, numbered(0, 50), l.drained("t", 0))
-				require.Empty(t, l.engine.SpillLogs())
-				require.Empty(t, l.spillDirs())
-				require.Equal(t, 1, count[dispatch.SpillEnded](l))
-				l.close()
+				l.Machine.ClearFaults()
+				l.Sleep(emptyRetryMax + time.Second)
+				sendNumbered(l, "t", 0, 40, 50)
+				l.Sleep(time.Second)
+				require.Equal(t, numbered(0, 50), l.DrainPartition("t", 0))
+				require.Empty(t, l.Engine.SpillLogs())
+				require.Empty(t, spillDirs(l))
+				require.Equal(t, 1, enginetest.Count[dispatch.SpillEnded](l))
+				l.Close()
 			})
 		})
 	}
 }
 
 // spillDirs lists the spill log directories.
-func (l *lab) spillDirs() (names []string) {
-	l.call(func(e *core) {
-		dir, err := e.root.OpenDir("ingress/parked")
+func spillDirs(l *enginetest.Lab) (names []string) {
+	l.Call(func(e *engine.Core) {
+		dir, err := e.Root().OpenDir("ingress/parked")
 		if errors.Is(err, fs.ErrNotExist) {
 			return
 		}
-		require.NoError(l.t, err)
+		require.NoError(l.T, err)
 		defer dir.Close()
 		entries, err := dir.List()
-		require.NoError(l.t, err)
+		require.NoError(l.T, err)
 		for _, entry := range entries {
 			names = append(names, entry.Name)
 		}
@@ -118,21 +120,21 @@ func (l *lab) spillDirs() (names []string) {
 func TestSpillUnderTraffic(t *testing.T) {
 	latency := sim.DefaultLatency()
 	latency.Stalls, latency.Sync = 0, sim.Range{Min: 20 * time.Millisecond, Max: 40 * time.Millisecond}
-	inWorldWith(t, sim.MachineConfig{Latency: latency}, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1})
-		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
+	enginetest.RunWith(t, enginetest.Config{Seed: 1, Machine: sim.MachineConfig{Latency: latency}}, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+		l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: enginetest.SegmentsOf("p00000")})
 		n := 0
 		for range 500 {
-			l.sendNumbered("t", 0, n, n+1)
+			sendNumbered(l, "t", 0, n, n+1)
 			if n++; n == 200 {
-				l.m.ClearFaults()
+				l.Machine.ClearFaults()
 			}
 		}
-		l.sleep(time.Second)
-		require.Equal(t, 1, count[dispatch.SpillEnded](l))
-		ascending(t, l.dispatchedTo(0))
-		require.Equal(t, numbered(0, n), l.drained("t", 0))
+		l.Sleep(time.Second)
+		require.Equal(t, 1, enginetest.Count[dispatch.SpillEnded](l))
+		ascending(t, dispatchedTo(l, 0))
+		require.Equal(t, numbered(0, n), l.DrainPartition("t", 0))
 	})
 }
 
@@ -140,15 +142,15 @@ func TestSpillUnderTraffic(t *testing.T) {
 func TestSpillOfDeletedTopic(t *testing.T) {
 	for _, how := range []string{"delete", "purge", "crash"} {
 		t.Run(how, func(t *testing.T) {
-			inWorld(t, func(l *lab) {
-				l.mustBoot()
-				l.topic(TopicSpec{Name: "t", Partitions: 1})
-				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
-				l.sendNumbered("t", 0, 0, 10)
-				l.sleep(spillAfter + 2*time.Second)
-				require.Len(t, l.spillDirs(), 1)
-				l.m.ClearFaults()
-				l.call(func(e *core) {
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				l.MustBoot()
+				l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+				l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: enginetest.SegmentsOf("p00000")})
+				sendNumbered(l, "t", 0, 0, 10)
+				l.Sleep(dispatch.SpillAfter + 2*time.Second)
+				require.Len(t, spillDirs(l), 1)
+				l.Machine.ClearFaults()
+				l.Call(func(e *engine.Core) {
 					var err error
 					if how == "purge" {
 						_, err = e.PurgeTopic("t")
@@ -158,18 +160,18 @@ func TestSpillOfDeletedTopic(t *testing.T) {
 					require.NoError(t, err)
 				})
 				if how == "crash" {
-					l.m.PowerLoss()
-					l.mustBoot()
+					l.Machine.PowerLoss()
+					l.MustBoot()
 				}
-				l.sleep(2 * time.Second)
-				require.Empty(t, l.spillDirs())
-				require.Empty(t, l.engine.SpillLogs())
+				l.Sleep(2 * time.Second)
+				require.Empty(t, spillDirs(l))
+				require.Empty(t, l.Engine.SpillLogs())
 				if how == "purge" {
-					l.sendNumbered("t", 0, 10, 20)
-					l.sleep(time.Second)
-					require.Equal(t, numbered(10, 20), l.drained("t", 0))
+					sendNumbered(l, "t", 0, 10, 20)
+					l.Sleep(time.Second)
+					require.Equal(t, numbered(10, 20), l.DrainPartition("t", 0))
 				}
-				l.close()
+				l.Close()
 			})
 		})
 	}
@@ -180,36 +182,36 @@ func TestSpillOfDeletedTopic(t *testing.T) {
 func TestSpillLogFails(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		t.Run(fmt.Sprintf("from the first message: %v", first), func(t *testing.T) {
-			inWorld(t, func(l *lab) {
-				l.mustBoot()
-				l.topic(TopicSpec{Name: "t", Partitions: 1})
-				l.topic(TopicSpec{Name: "u", Partitions: 2})
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				l.MustBoot()
+				l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+				l.CreateTopic(engine.TopicSpec{Name: "u", Partitions: 2})
 				parked := func(path string) bool { return strings.Contains(path, "/ingress/parked") }
-				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: func(path string) bool {
-					return only("p00000")(path) || first && parked(path)
+				l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: func(path string) bool {
+					return enginetest.SegmentsOf("p00000")(path) || first && parked(path)
 				}})
-				l.sendNumbered("t", 0, 0, 20)
-				l.sleep(spillAfter + 2*time.Second)
-				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: func(path string) bool {
-					return only("p00000")(path) || parked(path)
+				sendNumbered(l, "t", 0, 0, 20)
+				l.Sleep(dispatch.SpillAfter + 2*time.Second)
+				l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: func(path string) bool {
+					return enginetest.SegmentsOf("p00000")(path) || parked(path)
 				}})
-				l.sendNumbered("t", 0, 20, 40)
-				l.sendNumbered("u", 1, 0, 50)
-				l.sleep(20 * time.Second)
-				require.Equal(t, numbered(0, 50), l.drained("u", 1))
-				done, next := l.checkpoint()
+				sendNumbered(l, "t", 0, 20, 40)
+				sendNumbered(l, "u", 1, 0, 50)
+				l.Sleep(20 * time.Second)
+				require.Equal(t, numbered(0, 50), l.DrainPartition("u", 1))
+				done, next := checkpoint(l)
 				require.Less(t, done, next)
-				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: parked})
+				l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: parked})
 				if !first { // the spill log goes first, and cannot be opened while it is unwritable
-					l.m.ClearFaults()
+					l.Machine.ClearFaults()
 				}
-				l.sleep(emptyRetryMax + 5*time.Second)
-				require.Equal(t, numbered(0, 40), l.drained("t", 0))
-				done, next = l.checkpoint()
+				l.Sleep(emptyRetryMax + 5*time.Second)
+				require.Equal(t, numbered(0, 40), l.DrainPartition("t", 0))
+				done, next = checkpoint(l)
 				require.Equal(t, next, done)
-				l.m.ClearFaults()
-				l.sleep(emptyRetryMax)
-				l.close()
+				l.Machine.ClearFaults()
+				l.Sleep(emptyRetryMax)
+				l.Close()
 			})
 		})
 	}
@@ -218,18 +220,18 @@ func TestSpillLogFails(t *testing.T) {
 // A spill log that is missing, or shorter than at shutdown, is reported. Later messages overtake
 // it, so that they do not hold back the WAL.
 func TestSpillLogIsMissing(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1})
-		l.topic(TopicSpec{Name: "u", Partitions: 2})
-		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
-		l.sendNumbered("t", 0, 0, 20)
-		l.sleep(spillAfter + 2*time.Second)
-		l.close()
-		l.m.ClearFaults()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+		l.CreateTopic(engine.TopicSpec{Name: "u", Partitions: 2})
+		l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: enginetest.SegmentsOf("p00000")})
+		sendNumbered(l, "t", 0, 0, 20)
+		l.Sleep(dispatch.SpillAfter + 2*time.Second)
+		l.Close()
+		l.Machine.ClearFaults()
 		name := ""
 		move := func(to string) {
-			root, err := disk.FS(l.m.Disk()).OpenRoot("data/ingress/parked", false)
+			root, err := disk.FS(l.Machine.Disk()).OpenRoot("data/ingress/parked", false)
 			require.NoError(t, err)
 			names, err := root.List()
 			require.NoError(t, err)
@@ -239,117 +241,117 @@ func TestSpillLogIsMissing(t *testing.T) {
 		}
 		move("elsewhere")
 		was := name
-		l.mustBoot()
-		l.sendNumbered("t", 0, 20, 30)
-		l.sendNumbered("u", 1, 0, 10)
-		l.sleep(5 * time.Second)
-		require.Equal(t, numbered(0, 10), l.drained("u", 1))
-		require.Equal(t, numbered(20, 30), l.drained("t", 0))
-		require.ErrorContains(t, l.engine.SpillLogs()[0].Err, "restore it")
-		l.close()
+		l.MustBoot()
+		sendNumbered(l, "t", 0, 20, 30)
+		sendNumbered(l, "u", 1, 0, 10)
+		l.Sleep(5 * time.Second)
+		require.Equal(t, numbered(0, 10), l.DrainPartition("u", 1))
+		require.Equal(t, numbered(20, 30), l.DrainPartition("t", 0))
+		require.ErrorContains(t, l.Engine.SpillLogs()[0].Err, "restore it")
+		l.Close()
 		move(was)
-		l.mustBoot()
-		l.sleep(5 * time.Second)
-		require.Equal(t, numbered(0, 20), l.drained("t", 0))
-		l.close()
+		l.MustBoot()
+		l.Sleep(5 * time.Second)
+		require.Equal(t, numbered(0, 20), l.DrainPartition("t", 0))
+		l.Close()
 	})
 }
 
 // hideFirstSegment moves the oldest of a WAL's segments away. The returned function restores it.
-func (l *lab) hideFirstSegment(path string) (restore func()) {
-	dir, err := disk.FS(l.m.Disk()).OpenRoot("data/"+path, false)
-	require.NoError(l.t, err)
+func hideFirstSegment(l *enginetest.Lab, path string) (restore func()) {
+	dir, err := disk.FS(l.Machine.Disk()).OpenRoot("data/"+path, false)
+	require.NoError(l.T, err)
 	files, err := dir.List()
-	require.NoError(l.t, err)
-	require.True(l.t, strings.HasSuffix(files[1].Name, ".wal"), "it needs a second segment")
+	require.NoError(l.T, err)
+	require.True(l.T, strings.HasSuffix(files[1].Name, ".wal"), "it needs a second segment")
 	first := files[0].Name
-	require.NoError(l.t, moveAway(dir, first))
+	require.NoError(l.T, enginetest.MoveAway(dir, first))
 	return func() {
-		l.tamper(path+"/moved away", func(d vfs.Dir, name string) error { return d.Rename(name, first) })
+		l.Tamper(path+"/moved away", func(d vfs.Dir, name string) error { return d.Rename(name, first) })
 	}
 }
 
 // INV-37: after a graceful stop, a spill log without its first segment is refused until that is
 // restored.
 func TestSpillLogLacksItsStart(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{WALSegmentBytes: 4096}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1})
-		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{WALSegmentBytes: 4096}))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+		l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: enginetest.SegmentsOf("p00000")})
 		for i := 0; i < 200; i += 50 {
-			l.sendNumbered("t", 0, i, i+50)
-			l.sleep(spillAfter + 2*time.Second)
+			sendNumbered(l, "t", 0, i, i+50)
+			l.Sleep(dispatch.SpillAfter + 2*time.Second)
 		}
-		dir := l.engine.SpillLogs()[0].Dir
-		l.close()
-		l.m.ClearFaults()
-		restore := l.hideFirstSegment(dir)
+		dir := l.Engine.SpillLogs()[0].Dir
+		l.Close()
+		l.Machine.ClearFaults()
+		restore := hideFirstSegment(l, dir)
 		for range 2 { // the second mark must carry the start over
-			l.mustBoot()
-			l.sendNumbered("t", 0, 200, 201) // it bypasses the spill log
-			l.sleep(5 * time.Second)
-			require.Equal(t, numbered(200, 201), l.drained("t", 0))
-			require.ErrorContains(t, l.engine.SpillLogs()[0].Err, "restore")
-			l.close()
+			l.MustBoot()
+			sendNumbered(l, "t", 0, 200, 201) // it bypasses the spill log
+			l.Sleep(5 * time.Second)
+			require.Equal(t, numbered(200, 201), l.DrainPartition("t", 0))
+			require.ErrorContains(t, l.Engine.SpillLogs()[0].Err, "restore")
+			l.Close()
 		}
 		restore()
-		l.mustBoot()
-		l.sleep(5 * time.Second)
-		require.Equal(t, numbered(0, 200), l.drained("t", 0))
+		l.MustBoot()
+		l.Sleep(5 * time.Second)
+		require.Equal(t, numbered(0, 200), l.DrainPartition("t", 0))
 	})
 }
 
 // INV-37: so is an ingress WAL whose first segment had messages that were not dispatched.
 func TestWALLacksItsStart(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(Options{WALSegmentBytes: 4096}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1})
-		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
-		l.sendNumbered("t", 0, 0, 200)
-		l.close()
-		l.m.ClearFaults()
-		restore := l.hideFirstSegment(statefile.WALDir)
-		require.ErrorContains(t, l.boot(Options{}), "restore")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{WALSegmentBytes: 4096}))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+		l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: enginetest.SegmentsOf("p00000")})
+		sendNumbered(l, "t", 0, 0, 200)
+		l.Close()
+		l.Machine.ClearFaults()
+		restore := hideFirstSegment(l, statefile.WALDir)
+		require.ErrorContains(t, l.Boot(engine.Options{}), "restore")
 		restore()
-		l.mustBoot()
-		l.sleep(5 * time.Second)
-		require.Equal(t, numbered(0, 200), l.drained("t", 0))
+		l.MustBoot()
+		l.Sleep(5 * time.Second)
+		require.Equal(t, numbered(0, 200), l.DrainPartition("t", 0))
 	})
 }
 
 // INV-37: and, after a crash, a WAL that is gone altogether.
 func TestWALIsMissingAfterACrash(t *testing.T) {
-	const segment = statefile.WALDir + firstSegment
+	const segment = statefile.WALDir + enginetest.FirstWALSegment
 	for _, name := range []string{statefile.IngressDir, statefile.WALDir, segment} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(l *lab) {
-				l.mustBoot()
-				l.topic(TopicSpec{Name: "t", Partitions: 1})
-				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
-				l.sendNumbered("t", 0, 0, 10)
-				l.m.CrashProcess()
-				l.m.ClearFaults()
-				l.tamper(name, moveAway)
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				l.MustBoot()
+				l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+				l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: enginetest.SegmentsOf("p00000")})
+				sendNumbered(l, "t", 0, 0, 10)
+				l.Machine.CrashProcess()
+				l.Machine.ClearFaults()
+				l.Tamper(name, enginetest.MoveAway)
 				for range 2 { // a refusal must not leave a new WAL behind
-					require.ErrorContains(t, l.boot(Options{}), "narad repair")
+					require.ErrorContains(t, l.Boot(engine.Options{}), "narad repair")
 				}
-				refused := l.m.Disk().Clone()
+				refused := l.Machine.Disk().Clone()
 
-				l.tamper(name, func(d vfs.Dir, base string) error {
+				l.Tamper(name, func(d vfs.Dir, base string) error {
 					_ = vfs.RemoveAll(d, base) // the empty directories that the start has made
 					return d.Rename("moved away", base)
 				})
-				l.mustBoot()
-				l.sleep(5 * time.Second)
-				require.Equal(t, numbered(0, 10), l.drained("t", 0))
-				l.close()
+				l.MustBoot()
+				l.Sleep(5 * time.Second)
+				require.Equal(t, numbered(0, 10), l.DrainPartition("t", 0))
+				l.Close()
 
-				l.m.ReplaceDisk(refused)
-				l.tamper(segment, replaceBy(nil))
-				l.mustBoot()
-				l.sendNumbered("t", 0, 10, 11)
-				l.sleep(5 * time.Second)
-				require.Equal(t, numbered(10, 11), l.drained("t", 0))
+				l.Machine.ReplaceDisk(refused)
+				l.Tamper(segment, enginetest.ReplaceBy(nil))
+				l.MustBoot()
+				sendNumbered(l, "t", 0, 10, 11)
+				l.Sleep(5 * time.Second)
+				require.Equal(t, numbered(10, 11), l.DrainPartition("t", 0))
 			})
 		})
 	}
@@ -357,46 +359,46 @@ func TestWALIsMissingAfterACrash(t *testing.T) {
 
 // INV-37: if its checkpoint is left, the WAL continues there.
 func TestWALHasOnlyItsCheckpointAfterACrash(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1})
-		l.sendNumbered("t", 0, 0, 10)
-		l.sleep(5 * time.Second)
-		l.m.CrashProcess()
-		l.tamper(statefile.WALDir+firstSegment, moveAway)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+		sendNumbered(l, "t", 0, 0, 10)
+		l.Sleep(5 * time.Second)
+		l.Machine.CrashProcess()
+		l.Tamper(statefile.WALDir+enginetest.FirstWALSegment, enginetest.MoveAway)
 		const next = "00000000000000000011.wal"
-		err := l.boot(Options{})
+		err := l.Boot(engine.Options{})
 		require.ErrorContains(t, err, next)
 		require.ErrorContains(t, err, "narad repair")
 		require.NotContains(t, err.Error(), "delete the checkpoint")
 
-		l.tamper(statefile.WALDir+"/"+next, replaceBy(nil))
-		l.mustBoot()
-		l.sendNumbered("t", 0, 10, 11)
-		l.sleep(5 * time.Second)
-		require.Equal(t, numbered(0, 11), l.drained("t", 0))
+		l.Tamper(statefile.WALDir+"/"+next, enginetest.ReplaceBy(nil))
+		l.MustBoot()
+		sendNumbered(l, "t", 0, 10, 11)
+		l.Sleep(5 * time.Second)
+		require.Equal(t, numbered(0, 11), l.DrainPartition("t", 0))
 	})
 }
 
 // An unreadable partition directory does not prevent startup after a kill.
 func TestStartWithRefusedPartition(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 2})
-		l.sendNumbered("t", 0, 0, 10)
-		l.sendNumbered("t", 1, 0, 10)
-		l.sleep(time.Second)
-		require.Equal(t, numbered(0, 10), l.drained("t", 0)) // so that it has consumer state
-		l.sleep(2 * time.Second)
-		l.m.CrashProcess()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 2})
+		sendNumbered(l, "t", 0, 0, 10)
+		sendNumbered(l, "t", 1, 0, 10)
+		l.Sleep(time.Second)
+		require.Equal(t, numbered(0, 10), l.DrainPartition("t", 0)) // so that it has consumer state
+		l.Sleep(2 * time.Second)
+		l.Machine.CrashProcess()
 		refused := func(path string) bool { return strings.Contains(path+"/", "/t/p00000/") }
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: refused})
-		l.mustBoot()
-		require.Equal(t, numbered(0, 10), l.drained("t", 1))
-		l.m.ClearFaults()
-		l.sleep(2 * time.Second)
-		require.Empty(t, l.drained("t", 0))
-		l.close()
+		l.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: refused})
+		l.MustBoot()
+		require.Equal(t, numbered(0, 10), l.DrainPartition("t", 1))
+		l.Machine.ClearFaults()
+		l.Sleep(2 * time.Second)
+		require.Empty(t, l.DrainPartition("t", 0))
+		l.Close()
 	})
 }
 
@@ -408,7 +410,7 @@ func spillRun(d *disk.Disk, hook disk.Hook, l *oracle, broken ...string) error {
 		if err := hook(op); err != nil {
 			return err
 		}
-		hit := func(name string) bool { return only(name)("/" + op.Path) }
+		hit := func(name string) bool { return enginetest.SegmentsOf(name)("/" + op.Path) }
 		if failing && op.Kind.Changes() && slices.ContainsFunc(broken, hit) {
 			return syscall.EIO
 		}
@@ -419,11 +421,11 @@ func spillRun(d *disk.Disk, hook disk.Hook, l *oracle, broken ...string) error {
 		return first(
 			s.open,
 			func() error {
-				_, err := s.engine.CreateTopic(TopicSpec{Name: "t", Partitions: 2, Visibility: 20 * time.Second})
+				_, err := s.engine.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 2, Visibility: 20 * time.Second})
 				return err
 			},
 			func() error { return s.produce(6, 40) },
-			func() error { return s.sleep(spillAfter + time.Second) },
+			func() error { return s.sleep(dispatch.SpillAfter + time.Second) },
 			func() error { return s.produce(4, 1500) },
 			func() error { return s.sleep(1500 * time.Millisecond) },
 			func() error { failing = false; return s.produce(4, 1500) },
@@ -437,7 +439,7 @@ func spillRun(d *disk.Disk, hook disk.Hook, l *oracle, broken ...string) error {
 
 // inOrder requires that the first copies of each partition's messages are in produce order.
 func (f *found) inOrder() error {
-	last, seen := map[Key]string{}, map[string]bool{}
+	last, seen := map[engine.Key]string{}, map[string]bool{}
 	for _, at := range slices.SortedFunc(maps.Keys(f.delivered), func(a, b place) int { return int(a.Offset - b.Offset) }) {
 		id := f.delivered[at]
 		if !seen[id] && id < last[at.Key] {

@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"testing"
@@ -6,26 +6,28 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/event"
 	"narad/engine/internal/task"
 	"narad/engine/routing"
 	"narad/env"
+	"narad/sim/enginetest"
 )
 
 // RTY-08: a lease that expires while its owner is frozen is no failure, but the next one is.
 func TestExpiryDuringAStallIsNoFailure(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: 2 * time.Second})
-		l.produce("t", "a")
-		l.mustConsume("t")
-		l.sleep(1500 * time.Millisecond)
-		l.m.Pause(time.Second)
-		l.sleep(time.Second)
-		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
-		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
-		require.Equal(t, 2, count[event.LeasesExpired](l))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: 2 * time.Second})
+		l.Produce("t", "a")
+		l.MustConsume("t")
+		l.Sleep(1500 * time.Millisecond)
+		l.Machine.Pause(time.Second)
+		l.Sleep(time.Second)
+		require.Equal(t, 1, l.MustConsume("t").DeliveryCount)
+		require.Equal(t, 2, l.MustConsume("t").DeliveryCount)
+		require.Equal(t, 2, enginetest.Count[event.LeasesExpired](l))
 	})
 }
 
@@ -45,15 +47,15 @@ func TestStallHasAnAftermath(t *testing.T) {
 
 // Even a query fails at once on a stalled disk, since it may have to open the log.
 func TestStalledDiskAnswersNoQuery(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		stalled := false
-		require.NoError(t, l.boot(Options{Stalled: func() bool { return stalled }}))
-		l.topic(one(0))
+		require.NoError(t, l.Boot(engine.Options{Stalled: func() bool { return stalled }}))
+		l.CreateTopic(enginetest.PlainSpec(0))
 		stalled = true
-		l.call(func(e *core) {
-			at := dispatch.Address{Topic: "t", Incarnation: e.topics["t"].info.ID}
+		l.Call(func(e *engine.Core) {
+			at := dispatch.Address{Topic: "t", Incarnation: e.TopicsByName()["t"].Info().ID}
 			_, err := e.CommitHere(routing.Commit{At: at, Find: true})
-			require.ErrorIs(t, err, ErrDiskStalled)
+			require.ErrorIs(t, err, engine.ErrDiskStalled)
 		})
 	})
 }

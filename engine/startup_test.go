@@ -1,4 +1,4 @@
-package engine
+package engine_test
 
 import (
 	"testing"
@@ -6,106 +6,111 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
+	"narad/sim/enginetest"
 	"narad/sim/quorum"
 )
 
 // requireStrictOpen requires Open to report any failed file call, except on the dispensable paths.
-func (l *lab) requireStrictOpen(o Options, dispensable string) {
-	l.withEachCallFailing("data", func(failed func() string) {
-		err := l.boot(o)
+func requireStrictOpen(l *enginetest.Lab, o engine.Options, dispensable string) {
+	l.WithEachCallFailing("data", func(failed func() string) {
+		err := l.Boot(o)
 		if path := failed(); err != nil {
-			require.True(l.t, ioError(err), "%s: %v", path, err)
+			require.True(l.T, ioError(err), "%s: %v", path, err)
 		} else if path != "" {
-			require.Regexp(l.t, "^data/("+dispensable+")", path)
+			require.Regexp(l.T, "^data/("+dispensable+")", path)
 		}
 	})
 }
 
-func (n *peer) clusterOptions() Options {
-	return Options{optionsInternals: optionsInternals{Metastore: peerStore{n.store}, Cluster: n}}
+func clusterOptions(n *enginetest.Peer) engine.Options {
+	var o engine.Options
+	o.Metastore, o.Cluster = n.Metastore(), n
+	return o
 }
 
 // Open does not go on without a file that says what was accepted, or after a failed sync.
 func TestOpenReportsEveryFailedCall(t *testing.T) {
 	t.Run("new", func(t *testing.T) {
-		inWorld(t, func(l *lab) { l.requireStrictOpen(Options{}, "clock|scrub") })
+		enginetest.Run(t, func(l *enginetest.Lab) { requireStrictOpen(l, engine.Options{}, "clock|scrub") })
 	})
 	t.Run("older metastore", func(t *testing.T) {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.close()
-			older := l.backUpMetastore()
-			l.mustBoot()
-			l.topic(one(0))
-			l.hide("topics/t/p00000")
-			l.produce("t", "a")
-			l.close()
-			l.m.ClearFaults()
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.Close()
+			older := backUpMetastore(l)
+			l.MustBoot()
+			l.CreateTopic(enginetest.PlainSpec(0))
+			l.Hide("topics/t/p00000")
+			l.Produce("t", "a")
+			l.Close()
+			l.Machine.ClearFaults()
 			older()
-			l.tamper("topics/t", vfs.RemoveAll)
-			l.withEachCallFailing("data", func(failed func() string) {
-				err := l.boot(Options{})
+			l.Tamper("topics/t", vfs.RemoveAll)
+			l.WithEachCallFailing("data", func(failed func() string) {
+				err := l.Boot(engine.Options{})
 				if path := failed(); err == nil {
-					l.sleep(2 * spillAfter)
-					require.Len(t, l.engine.SpillLogs(), 1, "the held message, after %s", path)
+					l.Sleep(2 * dispatch.SpillAfter)
+					require.Len(t, l.Engine.SpillLogs(), 1, "the held message, after %s", path)
 				}
 			})
 		})
 	})
 	t.Run("stopped", func(t *testing.T) {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.close()
-			l.requireStrictOpen(Options{}, "clock|scrub")
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.Close()
+			requireStrictOpen(l, engine.Options{}, "clock|scrub")
 		})
 	})
 	t.Run("cluster", func(t *testing.T) {
-		inTrio(t, Options{}, func(c *trio) {
-			for _, n := range c.nodes {
-				n.m.CrashProcess()
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			for _, n := range c.Nodes {
+				n.Machine.CrashProcess()
 			}
-			c.leader.requireStrictOpen(c.leader.clusterOptions(), "clock|scrub|topics$")
+			requireStrictOpen(c.Leader.Lab, clusterOptions(c.Leader), "clock|scrub|topics$")
 		})
 	})
 }
 
 // A volume that the metastore does not know may start without a WAL only if it has no partitions.
 func TestUnknownVolumeWithoutItsWAL(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(one(0))
-		c.sleep(time.Second)
-		n := c.nodes[1]
-		n.m.CrashProcess()
-		n.name = "restored"
-		n.tamper(statefile.IngressDir, moveAway)
-		require.ErrorContains(t, n.boot(n.clusterOptions()), "narad repair")
-		n.m.CrashProcess()
-		n.m.Wipe()
-		require.NoError(t, n.boot(n.clusterOptions()))
-		n.m.CrashProcess()
-		n.m.Wipe()
-		forgotten := metastore.Member{ID: "x", Volume: n.name, Level: metastore.Level, Removed: true}
-		state, err := c.meta.Apply(metastore.PutMember(forgotten))
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(enginetest.PlainSpec(0))
+		c.Sleep(time.Second)
+		n := c.Nodes[1]
+		n.Machine.CrashProcess()
+		n.Name = "restored"
+		n.Tamper(statefile.IngressDir, enginetest.MoveAway)
+		require.ErrorContains(t, n.Boot(clusterOptions(n)), "narad repair")
+		n.Machine.CrashProcess()
+		n.Machine.Wipe()
+		require.NoError(t, n.Boot(clusterOptions(n)))
+		n.Machine.CrashProcess()
+		n.Machine.Wipe()
+		forgotten := metastore.Member{ID: "x", Volume: n.Name, Level: metastore.Level, Removed: true}
+		state, err := c.Meta.Apply(metastore.PutMember(forgotten))
 		require.NoError(t, err)
-		n.store.Publish(state)
-		require.NoError(t, n.boot(n.clusterOptions()), "it may never have started")
+		n.Store.Publish(state)
+		require.NoError(t, n.Boot(clusterOptions(n)), "it may never have started")
 	})
 }
 
 // A single node would take the partitions of the other members for lost.
 func TestMemberDoesNotOpenAlone(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
 		for _, id := range []string{"a", "b"} {
 			put := metastore.PutMember(metastore.Member{ID: id, Volume: id, Level: metastore.Level})
 			plan := func(*metastore.State) (metastore.Change, error) { return put, nil }
-			l.call(func(e *core) { require.NoError(t, e.meta.Propose(plan)) })
+			l.Call(func(e *engine.Core) { require.NoError(t, e.Metastore().Propose(plan)) })
 		}
-		l.close()
-		require.ErrorContains(t, l.boot(Options{}), "belongs to a cluster")
+		l.Close()
+		require.ErrorContains(t, l.Boot(engine.Options{}), "belongs to a cluster")
 	})
 }
 
@@ -113,16 +118,16 @@ func TestMemberDoesNotOpenAlone(t *testing.T) {
 func TestCloseOwnsOnlyItsOwnMetastore(t *testing.T) {
 	ann := metastore.User{Name: "ann", PasswordHash: []byte("x")}
 	for _, want := range []error{metastore.ErrClosed, nil} {
-		inWorld(t, func(l *lab) {
+		enginetest.Run(t, func(l *enginetest.Lab) {
 			if want == nil {
-				l.replicated(quorum.New(l.w))
+				replicated(l, quorum.New(l.World))
 			} else {
-				l.mustBoot()
+				l.MustBoot()
 			}
-			l.call(func(e *core) {
+			l.Call(func(e *engine.Core) {
 				require.NoError(t, e.Close())
 				require.ErrorIs(t, e.Metastore().CreateUser(ann), want)
-				require.Zero(t, l.m.Disk().Held(""), "open files")
+				require.Zero(t, l.Machine.Disk().Held(""), "open files")
 			})
 		})
 	}
@@ -130,12 +135,12 @@ func TestCloseOwnsOnlyItsOwnMetastore(t *testing.T) {
 
 // A member's metastore may lag behind the clean mark, since it catches up.
 func TestMemberStartsBehindItsCleanMark(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		n, older := c.leader, c.meta
-		n.topic(one(0))
-		n.stop()
-		n.store.Publish(older)
-		c.metaErr = metastore.ErrNoLeader
-		require.NoError(t, n.boot(n.clusterOptions()))
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		n, older := c.Leader, c.Meta
+		n.CreateTopic(enginetest.PlainSpec(0))
+		n.Stop()
+		n.Store.Publish(older)
+		c.MetaErr = metastore.ErrNoLeader
+		require.NoError(t, n.Boot(clusterOptions(n)))
 	})
 }

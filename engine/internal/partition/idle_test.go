@@ -12,21 +12,22 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/private"
+	"narad/sim/enginetest"
 )
 
 // INF-36, INV-07: skipped offsets are tracked only in memory, so a partition with one above its
 // frontier is not idle. Closing it would skip and count the record again.
 func TestIdlePartitionWithSkips(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		idle := engine.Options{IdleAfter: 2 * time.Second}
-		require.NoError(t, l.boot(idle))
-		l.topic(one(time.Minute))
+		require.NoError(t, l.Boot(idle))
+		l.CreateTopic(enginetest.PlainSpec(time.Minute))
 		for _, payload := range []string{"first", "second", "third"} {
-			l.produce("t", payload)
-			l.sleep(time.Second) // force a separate commit
+			l.Produce("t", payload)
+			l.Sleep(time.Second) // force a separate commit
 		}
-		l.close()
-		d := l.m.Disk()
+		l.Close()
+		d := l.Machine.Disk()
 		info, ino, err := d.Lookup(d.Root(), "data/topics/t/p00000/00000000000000000000.log")
 		require.NoError(t, err)
 		b := make([]byte, info.Size)
@@ -36,21 +37,21 @@ func TestIdlePartitionWithSkips(t *testing.T) {
 		require.Positive(t, at)
 		d.FlipBit(ino, int64(at)*8)
 
-		require.NoError(t, l.boot(idle))
-		first, third := l.mustConsume("t"), l.mustConsume("t")
+		require.NoError(t, l.Boot(idle))
+		first, third := l.MustConsume("t"), l.MustConsume("t")
 		require.Equal(t, "third", string(third.Payload))
-		l.call(func(e *core) {
+		l.Call(func(e *engine.Core) {
 			require.NoError(t, e.Nack("t", first.Handle))
 			require.NoError(t, e.Nack("t", third.Handle))
 		})
-		l.sleep(time.Minute)
-		p := mustTopic(l.engine, "t").Partitions()[0]
+		l.Sleep(time.Minute)
+		p := mustTopic(l.Engine, "t").Partitions()[0]
 		require.NotNil(t, p.Queue().Table())
-		require.Equal(t, 1, count[event.CorruptSkipped](l))
+		require.Equal(t, 1, enginetest.Count[event.CorruptSkipped](l))
 		for range 2 {
-			require.NoError(t, l.ack(l.mustConsume("t")))
+			require.NoError(t, l.Ack(l.MustConsume("t")))
 		}
-		l.sleep(time.Minute)
+		l.Sleep(time.Minute)
 		require.Nil(t, p.Queue().Table(), "the frontier has passed it")
 	})
 }
@@ -58,18 +59,18 @@ func TestIdlePartitionWithSkips(t *testing.T) {
 // LOG-22: an idle partition keeps no file open, even if a failed commit has closed only its log.
 func TestIdlePartitionHoldsNoFile(t *testing.T) {
 	for _, failed := range []bool{false, true} {
-		inWorld(t, func(l *lab) {
-			require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
-			l.topic(one(0))
-			l.produce("t", "a")
-			require.NoError(t, l.ack(l.mustConsume("t")))
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			require.NoError(t, l.Boot(engine.Options{IdleAfter: time.Second}))
+			l.CreateTopic(enginetest.PlainSpec(0))
+			l.Produce("t", "a")
+			require.NoError(t, l.Ack(l.MustConsume("t")))
 			if failed {
-				l.call(func(*core) { l.first().DropLog(l.first().Log()) })
+				l.Call(func(*engine.Core) { firstPartition(l).DropLog(firstPartition(l).Log()) })
 			}
-			l.sleep(time.Minute)
-			require.Equal(t, 1, count[event.LeaseTableDropped](l))
-			for _, name := range l.partitionFiles() {
-				require.Zero(t, l.m.Disk().Held(name), name)
+			l.Sleep(time.Minute)
+			require.Equal(t, 1, enginetest.Count[event.LeaseTableDropped](l))
+			for _, name := range l.PartitionFiles() {
+				require.Zero(t, l.Machine.Disk().Held(name), name)
 			}
 		})
 	}
@@ -77,32 +78,32 @@ func TestIdlePartitionHoldsNoFile(t *testing.T) {
 
 // Acks that do not fit the record of consumer.ahead are only in memory, so closing would undo them.
 func TestIdlePartitionWithTooManyAcksAhead(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
-		l.topic(one(0))
-		l.produce("t", "a", "b")
-		a, b := l.mustConsume("t"), l.mustConsume("t")
-		l.apply(a, private.Action{Op: private.OpNack})
-		l.call(func(e *core) { // overflowing a real record takes tens of thousands of messages
-			q := l.first().Queue()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{IdleAfter: time.Second}))
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a", "b")
+		a, b := l.MustConsume("t"), l.MustConsume("t")
+		l.Apply(a, private.Action{Op: private.OpNack})
+		l.Call(func(e *engine.Core) { // overflowing a real record takes tens of thousands of messages
+			q := firstPartition(l).Queue()
 			q.Mu().Lock()
-			q.Table().Ack(envOf(e).Now(), b.Offset, b.Handle.Nonce)
+			q.Table().Ack(e.Env().Now(), b.Offset, b.Handle.Nonce)
 			q.Mu().Unlock()
-			sharedOf(e).ConsumerState(l.first().Key(), nil)
-			sharedOf(e).WindowWritten(committer.WindowWritten{Key: l.first().Key(), Ahead: 1, Stored: 0})
+			e.Shared().ConsumerState(firstPartition(l).Key(), nil)
+			e.Shared().WindowWritten(committer.WindowWritten{Key: firstPartition(l).Key(), Ahead: 1, Stored: 0})
 		})
-		l.sleep(time.Minute)
-		require.Equal(t, []string{"a"}, l.all("t"))
+		l.Sleep(time.Minute)
+		require.Equal(t, []string{"a"}, l.Drain("t"))
 	})
 }
 
 // The committer may report on a partition that has ended.
 func TestWritesOfAnUnknownPartitionAreIgnored(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.call(func(e *core) {
-			sharedOf(e).WrittenOut(committer.WrittenOut{Key: engine.Key{Topic: "none"}})
-			sharedOf(e).WindowWritten(committer.WindowWritten{Key: engine.Key{Topic: "none"}})
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.Call(func(e *engine.Core) {
+			e.Shared().WrittenOut(committer.WrittenOut{Key: engine.Key{Topic: "none"}})
+			e.Shared().WindowWritten(committer.WindowWritten{Key: engine.Key{Topic: "none"}})
 			require.Zero(t, e.QueueStates())
 		})
 	})
@@ -111,15 +112,15 @@ func TestWritesOfAnUnknownPartitionAreIgnored(t *testing.T) {
 // A leader, too, stays open while it has more acks ahead than consumer.ahead can hold.
 func TestIdleLeaderWithTooManyAcksAhead(t *testing.T) {
 	const messages = 33_000
-	inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", MaxInFlight: messages, MaxAckedAhead: messages})
-		c.leader.call(func(e *core) {
-			batch := slices.Repeat([]Message{{Topic: "t", Payload: []byte("m")}}, 100)
+	enginetest.RunTrio(t, engine.Options{IdleAfter: time.Second}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", MaxInFlight: messages, MaxAckedAhead: messages})
+		c.Leader.Call(func(e *engine.Core) {
+			batch := slices.Repeat([]engine.Message{{Topic: "t", Payload: []byte("m")}}, 100)
 			for range messages / len(batch) {
 				require.NoError(t, e.ProduceBatch("t", batch))
 			}
 			// Short runs of acks fit neither encoding of the slot.
-			var open []*Delivery
+			var open []*engine.Delivery
 			for range messages {
 				d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Second})
 				require.NoError(t, err)
@@ -133,7 +134,7 @@ func TestIdleLeaderWithTooManyAcksAhead(t *testing.T) {
 				require.NoError(t, e.Nack("t", d.Handle))
 			}
 		})
-		c.sleep(time.Minute)
-		require.Equal(t, messages/10, len(c.drain("t")))
+		c.Sleep(time.Minute)
+		require.Equal(t, messages/10, len(drain(c, "t")))
 	})
 }

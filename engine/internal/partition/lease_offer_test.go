@@ -8,13 +8,14 @@ import (
 
 	"narad/engine"
 	"narad/engine/private"
+	"narad/sim/enginetest"
 )
 
 // offer produces a message, and leases it for a minute as a server does.
-func (l *lab) offer() *engine.Delivery {
-	l.produce("t", "job")
-	l.sleep(time.Second)
-	return l.requireBatch(&private.ConsumeRequest{Visibility: time.Minute, Tentative: true}, "job")[0]
+func offer(l *enginetest.Lab) *engine.Delivery {
+	l.Produce("t", "job")
+	l.Sleep(time.Second)
+	return l.RequireBatch(&private.ConsumeRequest{Visibility: time.Minute, Tentative: true}, "job")[0]
 }
 
 // RTY-16
@@ -30,18 +31,18 @@ func TestOfferIsShortUntilItIsReported(t *testing.T) {
 		"extended":  {[]private.AckOp{private.OpExtend}, time.Minute, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(l *lab) {
-				l.mustBoot()
-				l.topic(durableSpec)
-				d := l.offer()
-				start := l.w.Now()
-				l.close()
-				l.mustBoot()
-				l.stats() // loads the leases
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				l.MustBoot()
+				l.CreateTopic(enginetest.DurableSpec)
+				d := offer(l)
+				start := l.World.Now()
+				l.Close()
+				l.MustBoot()
+				l.Stats() // loads the leases
 				for _, op := range c.ops {
-					l.apply(d, private.Action{Op: op})
+					l.Apply(d, private.Action{Op: op})
 				}
-				again := l.consumeAfter(start, c.lasts-100*time.Millisecond)
+				again := l.ConsumeAfter(start, c.lasts-100*time.Millisecond)
 				require.Equal(t, c.nextCount, again.DeliveryCount)
 			})
 		})
@@ -50,41 +51,41 @@ func TestOfferIsShortUntilItIsReported(t *testing.T) {
 
 // RTY-17, RTY-02
 func TestRemoteLeaseOutlastsGracefulStops(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		acked, forgotten := l.offer(), l.offer()
-		start := l.w.Now()
-		l.apply(acked, private.Action{Op: private.OpConfirm})
-		l.apply(forgotten, private.Action{Op: private.OpConfirm})
-		l.produce("t", "embedded")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		acked, forgotten := offer(l), offer(l)
+		start := l.World.Now()
+		l.Apply(acked, private.Action{Op: private.OpConfirm})
+		l.Apply(forgotten, private.Action{Op: private.OpConfirm})
+		l.Produce("t", "embedded")
 		for range 2 { // a consumer within the process ends with it
-			require.Equal(t, "embedded", string(l.mustConsume("t").Payload))
-			l.close()
-			l.sleep(10 * time.Second)
-			l.mustBoot()
+			require.Equal(t, "embedded", string(l.MustConsume("t").Payload))
+			l.Close()
+			l.Sleep(10 * time.Second)
+			l.MustBoot()
 		}
-		require.NoError(t, l.ack(l.mustConsume("t"))) // only the first call waits for a save
-		l.call(func(e *core) {
+		require.NoError(t, l.Ack(l.MustConsume("t"))) // only the first call waits for a save
+		l.Call(func(e *engine.Core) {
 			result := e.BeginApply("t", acked.Handle, private.Action{Op: private.OpAck})
 			require.NoError(t, result.Err)
 			require.False(t, result.Pending())
 		})
-		require.Equal(t, 1, l.consumeAfter(start, time.Minute-100*time.Millisecond).DeliveryCount)
+		require.Equal(t, 1, l.ConsumeAfter(start, time.Minute-100*time.Millisecond).DeliveryCount)
 	})
 }
 
 // RTY-08: the stop may have refused the worker's ack, whenever the confirmation arrives.
 func TestLateConfirmationMakesNoFailure(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		d := l.offer()
-		l.close()
-		l.mustBoot()
-		l.stats() // loads the leases
-		l.apply(d, private.Action{Op: private.OpConfirm})
-		require.Equal(t, 1, l.consumeAfter(l.w.Now(), time.Minute-100*time.Millisecond).DeliveryCount)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		d := offer(l)
+		l.Close()
+		l.MustBoot()
+		l.Stats() // loads the leases
+		l.Apply(d, private.Action{Op: private.OpConfirm})
+		require.Equal(t, 1, l.ConsumeAfter(l.World.Now(), time.Minute-100*time.Millisecond).DeliveryCount)
 	})
 }
 
@@ -92,16 +93,16 @@ func TestLateConfirmationMakesNoFailure(t *testing.T) {
 // The reports for the other topics of that response must not wait for this.
 func TestReportDoesNotWaitForTheDisk(t *testing.T) {
 	for _, op := range []private.AckOp{private.OpConfirm, private.OpKeep} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-			d := l.offer()
-			l.call(func(e *core) {
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			d := offer(l)
+			l.Call(func(e *engine.Core) {
 				_, err := e.PurgeTopic("t")
 				require.NoError(t, err)
-				start := l.w.Now()
+				start := l.World.Now()
 				require.Error(t, e.Apply("t", d.Handle, private.Action{Op: op}))
-				require.Equal(t, start, l.w.Now())
+				require.Equal(t, start, l.World.Now())
 			})
 		})
 	}
@@ -110,12 +111,12 @@ func TestReportDoesNotWaitForTheDisk(t *testing.T) {
 // RTY-17
 func TestLeaseFromBeforeTrackingOutlastsGracefulStops(t *testing.T) {
 	for _, remote := range []bool{true, false} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(engine.TopicSpec{Name: "t", Partitions: 1})
-			l.produce("t", "a")
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+			l.Produce("t", "a")
 			var d *engine.Delivery
-			l.call(func(e *core) {
+			l.Call(func(e *engine.Core) {
 				var err error
 				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Second, Tentative: remote})
 				require.NoError(t, err)
@@ -123,26 +124,26 @@ func TestLeaseFromBeforeTrackingOutlastsGracefulStops(t *testing.T) {
 				require.NoError(t, err)
 			})
 			for range 2 {
-				l.close()
-				l.mustBoot()
-				l.sleep(time.Second)
+				l.Close()
+				l.MustBoot()
+				l.Sleep(time.Second)
 			}
-			require.Equal(t, remote, l.ack(d) == nil)
+			require.Equal(t, remote, l.Ack(d) == nil)
 		})
 	}
 }
 
 // INF-42: a cluster node would tell the client to retry until it has opened the partition.
 func TestStaleHandleOpensNoPartition(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		d := l.offer()
-		require.NoError(t, l.ack(d))
-		l.close()
-		l.mustBoot()
-		l.sleep(time.Second)
-		require.ErrorIs(t, l.ack(d), engine.ErrLeaseGone)
-		require.Nil(t, l.first().Tracker())
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		d := offer(l)
+		require.NoError(t, l.Ack(d))
+		l.Close()
+		l.MustBoot()
+		l.Sleep(time.Second)
+		require.ErrorIs(t, l.Ack(d), engine.ErrLeaseGone)
+		require.Nil(t, firstPartition(l).Tracker())
 	})
 }

@@ -13,71 +13,72 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/testutil/testsize"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 // PAU-01, PAU-03: leases that exist work as before, and a long poll sleeps until the resume.
 func TestPauseStopsOnlyNewLeases(t *testing.T) {
 	for _, tracked := range []bool{false, true} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: 2 * time.Second, Tracked: tracked})
-			l.produce("t", "acked", "nacked", "expired")
-			acked, nacked := l.mustConsume("t"), l.mustConsume("t")
-			l.mustConsume("t")
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: 2 * time.Second, Tracked: tracked})
+			l.Produce("t", "acked", "nacked", "expired")
+			acked, nacked := l.MustConsume("t"), l.MustConsume("t")
+			l.MustConsume("t")
 
-			l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
-			l.produce("t", "new")
-			l.call(func(e *core) {
+			l.AlterTopic("t", engine.TopicPatch{DeliveryPaused: new(true)})
+			l.Produce("t", "new")
+			l.Call(func(e *engine.Core) {
 				require.NoError(t, e.Extend("t", acked.Handle))
 				require.NoError(t, e.Ack("t", acked.Handle))
 				require.NoError(t, e.Nack("t", nacked.Handle))
 			})
-			l.requireNoLease("t")
+			l.RequireNoLease("t")
 
 			var d *engine.Delivery
 			var err error
-			wait := l.start(func(e *core) {
+			wait := l.Start(func(e *engine.Core) {
 				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
 			})
-			l.sleep(5 * time.Second)
-			passes := count[event.PumpPass](l)
-			l.sleep(10 * time.Second)
+			l.Sleep(5 * time.Second)
+			passes := enginetest.Count[event.PumpPass](l)
+			l.Sleep(10 * time.Second)
 			require.Nil(t, d)
-			require.Equal(t, passes, count[event.PumpPass](l), "the pump is not idle")
+			require.Equal(t, passes, enginetest.Count[event.PumpPass](l), "the pump is not idle")
 
-			l.alter("t", engine.TopicPatch{DeliveryPaused: new(false)})
-			resumed := l.w.Now()
+			l.AlterTopic("t", engine.TopicPatch{DeliveryPaused: new(false)})
+			resumed := l.World.Now()
 			wait()
 			require.NoError(t, err)
-			require.Less(t, l.w.Now().Sub(resumed), 100*time.Millisecond)
-			got := []string{string(d.Payload), string(l.mustConsume("t").Payload), string(l.mustConsume("t").Payload)}
+			require.Less(t, l.World.Now().Sub(resumed), 100*time.Millisecond)
+			got := []string{string(d.Payload), string(l.MustConsume("t").Payload), string(l.MustConsume("t").Payload)}
 			require.ElementsMatch(t, []string{"nacked", "expired", "new"}, got)
-			require.Equal(t, 2, count[event.TopicPaused](l))
+			require.Equal(t, 2, enginetest.Count[event.TopicPaused](l))
 		})
 	}
 }
 
 // PAU-04
 func TestPauseOutlastsOtherChanges(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1})
-		l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+		l.AlterTopic("t", engine.TopicPatch{DeliveryPaused: new(true)})
 		for _, change := range []func(){
-			func() { l.alter("t", engine.TopicPatch{MaxInFlight: new(5), Tracked: new(true)}) },
-			func() { l.call(func(e *core) { _, err := e.PurgeTopic("t"); require.NoError(t, err) }) },
-			func() { l.m.PowerLoss(); l.mustBoot() },
+			func() { l.AlterTopic("t", engine.TopicPatch{MaxInFlight: new(5), Tracked: new(true)}) },
+			func() { l.Call(func(e *engine.Core) { _, err := e.PurgeTopic("t"); require.NoError(t, err) }) },
+			func() { l.Machine.PowerLoss(); l.MustBoot() },
 		} {
 			change()
-			l.produce("t", "a")
-			l.requireNoLease("t")
+			l.Produce("t", "a")
+			l.RequireNoLease("t")
 		}
-		l.call(func(e *core) {
+		l.Call(func(e *engine.Core) {
 			_, err := e.Redrive(engine.RedriveRequest{Topic: "t"})
 			require.ErrorIs(t, err, engine.ErrPaused)
 		})
-		l.alter("t", engine.TopicPatch{DeliveryPaused: new(false)})
-		l.mustConsume("t")
+		l.AlterTopic("t", engine.TopicPatch{DeliveryPaused: new(false)})
+		l.MustConsume("t")
 	})
 }
 
@@ -87,9 +88,9 @@ func TestPauseWarnsBeforeRetention(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it simulates many hours
 	for _, tracked := range []bool{false, true} {
 		for _, restart := range []bool{false, true} {
-			inHours(t, func(l *lab) {
+			enginetest.RunForHours(t, func(l *enginetest.Lab) {
 				expiring := func() (is bool) {
-					l.call(func(e *core) {
+					l.Call(func(e *engine.Core) {
 						v, err := e.Describe("t")
 						require.NoError(t, err)
 						require.False(t, v.Partitions[1].PausedExpiring, "an empty partition")
@@ -98,44 +99,44 @@ func TestPauseWarnsBeforeRetention(t *testing.T) {
 					return is
 				}
 				send := func() {
-					l.call(func(e *core) {
+					l.Call(func(e *engine.Core) {
 						require.NoError(t, e.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("a")}))
 					})
-					l.sleep(time.Second)
+					l.Sleep(time.Second)
 				}
-				l.mustBoot()
-				l.topic(engine.TopicSpec{Name: "t", Partitions: 2, Retention: time.Hour, Expire: tracked})
+				l.MustBoot()
+				l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 2, Retention: time.Hour, Expire: tracked})
 				send()
-				d := l.mustConsume("t")
-				l.call(func(e *core) { require.NoError(t, e.Ack("t", d.Handle)) })
-				l.sleep(10 * time.Minute)
+				d := l.MustConsume("t")
+				l.Call(func(e *engine.Core) { require.NoError(t, e.Ack("t", d.Handle)) })
+				l.Sleep(10 * time.Minute)
 				send()
-				l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
+				l.AlterTopic("t", engine.TopicPatch{DeliveryPaused: new(true)})
 				if restart {
-					l.m.CrashProcess()
-					l.mustBoot()
+					l.Machine.CrashProcess()
+					l.MustBoot()
 				}
 
-				l.sleep(43 * time.Minute)
+				l.Sleep(43 * time.Minute)
 				require.False(t, expiring())
-				l.sleep(4 * time.Minute)
+				l.Sleep(4 * time.Minute)
 				require.True(t, expiring())
-				l.sleep(5 * time.Minute)
-				require.Equal(t, 1, count[event.PausedExpiring](l))
+				l.Sleep(5 * time.Minute)
+				require.Equal(t, 1, enginetest.Count[event.PausedExpiring](l))
 
-				l.alter("t", engine.TopicPatch{Retention: new(2 * time.Hour)})
-				l.sleep(2 * time.Minute)
+				l.AlterTopic("t", engine.TopicPatch{Retention: new(2 * time.Hour)})
+				l.Sleep(2 * time.Minute)
 				require.False(t, expiring())
-				l.sleep(40 * time.Minute)
+				l.Sleep(40 * time.Minute)
 				require.True(t, expiring())
-				l.alter("t", engine.TopicPatch{Retention: new(time.Duration(0))})
+				l.AlterTopic("t", engine.TopicPatch{Retention: new(time.Duration(0))})
 				require.False(t, expiring())
-				l.alter("t", engine.TopicPatch{Retention: new(2 * time.Hour)})
-				l.sleep(2 * time.Minute)
+				l.AlterTopic("t", engine.TopicPatch{Retention: new(2 * time.Hour)})
+				l.Sleep(2 * time.Minute)
 				require.True(t, expiring())
-				l.alter("t", engine.TopicPatch{DeliveryPaused: new(false)})
+				l.AlterTopic("t", engine.TopicPatch{DeliveryPaused: new(false)})
 				require.False(t, expiring())
-				l.mustConsume("t")
+				l.MustConsume("t")
 			})
 		}
 	}
@@ -144,36 +145,36 @@ func TestPauseWarnsBeforeRetention(t *testing.T) {
 // PAU-05: a round that cannot read the oldest unsettled message does not warn. A warning ends when
 // retention has removed the messages.
 func TestPauseWarningOfABusyPartition(t *testing.T) {
-	inHours(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(hourly(0))
-		l.produce("t", "acked")
-		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.sleep(10 * time.Minute)
-		l.produce("t", "open")
-		l.alter("t", engine.TopicPatch{DeliveryPaused: new(true)})
-		l.sleep(time.Minute)
-		l.call(func(*core) { l.holdOpenMu(40 * time.Minute) })
-		require.Zero(t, count[event.PausedExpiring](l))
-		l.sleep(6 * time.Minute)
-		require.True(t, l.first().View().PausedExpiring)
-		l.sleep(30 * time.Minute)
-		require.False(t, l.first().View().PausedExpiring)
+	enginetest.RunForHours(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.HourlySpec(0))
+		l.Produce("t", "acked")
+		require.NoError(t, l.Ack(l.MustConsume("t")))
+		l.Sleep(10 * time.Minute)
+		l.Produce("t", "open")
+		l.AlterTopic("t", engine.TopicPatch{DeliveryPaused: new(true)})
+		l.Sleep(time.Minute)
+		l.Call(func(*engine.Core) { holdOpenMu(l, 40*time.Minute) })
+		require.Zero(t, enginetest.Count[event.PausedExpiring](l))
+		l.Sleep(6 * time.Minute)
+		require.True(t, firstPartition(l).View().PausedExpiring)
+		l.Sleep(30 * time.Minute)
+		require.False(t, firstPartition(l).View().PausedExpiring)
 	})
 }
 
 // PAU-05: the check waits for no other task, and leaves the log closed or open as it was.
 func TestPauseCheckIsUnobtrusive(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.into(0, []byte("a"))
-		l.close()
-		l.mustBoot()
-		l.sleep(time.Second)
-		l.call(func(*core) {
-			p := l.first()
-			l.m.AimFault(sim.FailEIO, sim.OpOpen, contains("p00000"))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.ProduceInto(0, []byte("a"))
+		l.Close()
+		l.MustBoot()
+		l.Sleep(time.Second)
+		l.Call(func(*engine.Core) {
+			p := firstPartition(l)
+			l.Machine.AimFault(sim.FailEIO, sim.OpOpen, enginetest.Contains("p00000"))
 			_, known := p.LoadHead(0)
 			require.False(t, known)
 			_, known = p.LoadHead(0)
@@ -182,7 +183,7 @@ func TestPauseCheckIsUnobtrusive(t *testing.T) {
 
 			_, err := p.OpenLog()
 			require.NoError(t, err)
-			l.sleep(time.Second)
+			l.Sleep(time.Second)
 			p.LoadHead(1)
 			require.True(t, p.View().Open)
 
@@ -206,48 +207,48 @@ func TestWhichPartitionsWarnOfExpiry(t *testing.T) {
 		"running": {},
 		"not due": {paused: true, delay: 20 * time.Minute},
 	} {
-		inWorld(t, func(l *lab) {
-			require.NoError(t, l.boot(engine.Options{IdleAfter: time.Second}))
-			l.topic(hourly(0))
-			l.alter("t", engine.TopicPatch{DeliveryPaused: &c.paused, Tracked: new(c.delay > 0)})
-			l.send(delayed(1, c.delay)...)
-			l.sleep(time.Second)
-			l.stats()
-			l.sleep(20 * time.Second)
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			require.NoError(t, l.Boot(engine.Options{IdleAfter: time.Second}))
+			l.CreateTopic(enginetest.HourlySpec(0))
+			l.AlterTopic("t", engine.TopicPatch{DeliveryPaused: &c.paused, Tracked: new(c.delay > 0)})
+			l.ProduceBatch(enginetest.Delayed(1, c.delay)...)
+			l.Sleep(time.Second)
+			l.Stats()
+			l.Sleep(20 * time.Second)
 			check := func(retention time.Duration) (opens int) {
-				l.events = nil
-				l.call(func(e *core) {
+				l.Events = nil
+				l.Call(func(e *engine.Core) {
 					for range 2 {
-						l.first().WarnIfExpiring(ageClock(e), retention.Milliseconds())
+						firstPartition(l).WarnIfExpiring(ageClock(e), retention.Milliseconds())
 					}
 				})
-				return len(l.reported(isOpening))
+				return len(l.Reported(isOpening))
 			}
 			require.Zero(t, check(time.Hour), name)
 			require.Equal(t, c.opens, check(20*time.Second), name)
-			require.Equal(t, c.warnings, count[event.PausedExpiring](l), name)
+			require.Equal(t, c.warnings, enginetest.Count[event.PausedExpiring](l), name)
 		})
 	}
 }
 
 // PAU-05: the warning is the owner's.
 func TestPauseWarningEndsWithAMove(t *testing.T) {
-	inMove(t, false, func(s *moveSource) {
-		s.alter("t", engine.TopicPatch{DeliveryPaused: new(true), Retention: new(time.Hour)})
+	enginetest.RunMove(t, false, func(s *enginetest.MoveSource) {
+		s.AlterTopic("t", engine.TopicPatch{DeliveryPaused: new(true), Retention: new(time.Hour)})
 		warns := func() bool {
-			s.call(func(e *core) { s.first().WarnIfExpiring(ageClock(e), 100) })
-			return s.first().View().PausedExpiring
+			s.Call(func(e *engine.Core) { firstPartition(s.Lab).WarnIfExpiring(ageClock(e), 100) })
+			return firstPartition(s.Lab).View().PausedExpiring
 		}
 		require.True(t, warns())
-		s.decide(metastore.Flip(s.at))
+		s.Decide(metastore.Flip(s.At))
 		require.False(t, warns())
 	})
 }
 
 // ageClock returns a clock that has seen no jump.
-func ageClock(e *core) *age.Clock {
+func ageClock(e *engine.Core) *age.Clock {
 	c := new(age.Clock)
-	_ = c.Load(e.Root(), e.Now(), envOf(e).Wall().UnixMilli())
-	c.Observe(e.Now(), envOf(e).Wall().UnixMilli())
+	_ = c.Load(e.Root(), e.Now(), e.Env().Wall().UnixMilli())
+	c.Observe(e.Now(), e.Env().Wall().UnixMilli())
 	return c
 }

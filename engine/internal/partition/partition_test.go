@@ -19,6 +19,7 @@ import (
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/enginetest"
 )
 
 // the directory sync after a clamp fails, although the files show the clamp. The next process
@@ -29,67 +30,67 @@ func TestClampAfterFailedDirSync(t *testing.T) {
 		// Which directory sync fails: the first is the log's, followed by those for consumer.ahead
 		// and consumer.offset.
 		nth := 2 + run%2
-		inWorldWith(t, sim.MachineConfig{Personality: disk.Adversarial}, func(l *lab) {
-			l.mustBoot()
-			l.topic(one(0))
-			l.produce("t", "a", "b")
-			l.sleep(time.Second) // wait until both are in the log, which a clamp treats as settled
+		enginetest.RunWith(t, enginetest.Config{Seed: 1, Machine: sim.MachineConfig{Personality: disk.Adversarial}}, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(enginetest.PlainSpec(0))
+			l.Produce("t", "a", "b")
+			l.Sleep(time.Second) // wait until both are in the log, which a clamp treats as settled
 			var identity uint64
-			l.call(func(e *core) { identity = mustTopic(e, "t").Partitions()[0].Identity() })
-			l.mustConsume("t")
-			l.close()
+			l.Call(func(e *engine.Core) { identity = mustTopic(e, "t").Partitions()[0].Identity() })
+			l.MustConsume("t")
+			l.Close()
 			write := committer.Reseed
 			if nth == 2 {
 				write = committer.Seed // consumer.offset lags, so it causes no second clamp
 			}
-			require.NoError(t, write(l.partitionDir(), identity, committer.State{Committed: 2}))
-			l.mustBoot()
-			l.m.ArmFault(sim.FailEIO, sim.OpSyncDir, "data/topics/t/p00000", nth)
-			_, err := l.consume("t", time.Second)
+			require.NoError(t, write(l.PartitionDir(), identity, committer.State{Committed: 2}))
+			l.MustBoot()
+			l.Machine.ArmFault(sim.FailEIO, sim.OpSyncDir, "data/topics/t/p00000", nth)
+			_, err := l.Consume("t", time.Second)
 			require.Error(t, err)
-			require.Zero(t, l.m.Armed())
-			l.m.CrashProcess()
-			l.mustBoot()
-			l.produce("t", "new")
-			require.Equal(t, "new", string(l.mustConsume("t").Payload))
-			l.sleep(time.Second) // until its commit is checkpointed
-			require.Zero(t, count[event.OffsetFileRepaired](l))
+			require.Zero(t, l.Machine.Armed())
+			l.Machine.CrashProcess()
+			l.MustBoot()
+			l.Produce("t", "new")
+			require.Equal(t, "new", string(l.MustConsume("t").Payload))
+			l.Sleep(time.Second) // until its commit is checkpointed
+			require.Zero(t, enginetest.Count[event.OffsetFileRepaired](l))
 			for range run {
-				l.w.Choose(2) // a different power loss each time
+				l.World.Choose(2) // a different power loss each time
 			}
-			l.m.PowerLoss()
-			l.mustBoot()
-			require.Equal(t, "new", string(l.mustConsume("t").Payload))
+			l.Machine.PowerLoss()
+			l.MustBoot()
+			require.Equal(t, "new", string(l.MustConsume("t").Payload))
 		})
 	}
 }
 
 // The committer and the log change a partition's directory under one lock; see queueState.naming.
 func TestCommitterWaitsForTheLogsNames(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a")
-		d := l.mustConsume("t")
-		l.call(func(*core) { l.first().LogOptions().Naming.Lock() })
-		require.NoError(t, l.ack(d))
-		l.sleep(2 * time.Second)
-		require.NotContains(t, l.partitionFiles(), "consumer.ahead")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a")
+		d := l.MustConsume("t")
+		l.Call(func(*engine.Core) { firstPartition(l).LogOptions().Naming.Lock() })
+		require.NoError(t, l.Ack(d))
+		l.Sleep(2 * time.Second)
+		require.NotContains(t, l.PartitionFiles(), "consumer.ahead")
 	})
 }
 
 // LOG-19: if a consume on a purged incarnation releases a lease in the successor's table, the
 // successor's consumers are woken.
 func TestSuccessorIsWoken(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "old")
-		l.mustConsume("t")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "old")
+		l.MustConsume("t")
 		var old *partition.Partition
 		var lease inflight.Lease
-		l.call(func(e *core) {
-			topic, err := hostOf(e).Topic("t")
+		l.Call(func(e *engine.Core) {
+			topic, err := e.Shared().Host().Topic("t")
 			require.NoError(t, err)
 			old = topic.Partitions()[0]
 			_, err = e.PurgeTopic("t")
@@ -98,67 +99,67 @@ func TestSuccessorIsWoken(t *testing.T) {
 			s, err := e.Stats("t")
 			for ; s[0].HighWatermark == 0; s, err = e.Stats("t") {
 				require.NoError(t, err)
-				envOf(e).Sleep(time.Millisecond)
+				e.Env().Sleep(time.Millisecond)
 			}
 			old.Queue().Mu().Lock()
-			lease, _, _ = old.Queue().Table().Reserve(envOf(e).Now(), 1)
+			lease, _, _ = old.Queue().Table().Reserve(e.Env().Now(), 1)
 			old.Queue().Mu().Unlock()
 		})
-		_, result := l.waiting(engine.AnyPartition, 20*time.Second)
-		start := l.w.Now()
-		l.call(func(*core) { old.Release(lease, event.CauseReadFail) })
+		_, result := l.StartConsume(engine.AnyPartition, 20*time.Second)
+		start := l.World.Now()
+		l.Call(func(*engine.Core) { old.Release(lease, event.CauseReadFail) })
 		d, err := result()
 		require.NoError(t, err)
 		require.Equal(t, "new", string(d.Payload))
-		require.Less(t, l.w.Now().Sub(start), time.Second)
+		require.Less(t, l.World.Now().Sub(start), time.Second)
 	})
 }
 
 // closeLog makes every read of t's first partition find its log closed, for the next second.
-func (l *lab) closeLog() {
-	l.start(func(e *core) {
-		log, err := l.first().Open()
-		require.NoError(l.t, err)
-		require.NoError(l.t, log.Close())
-		envOf(e).Sleep(time.Second)
-		l.first().DropLog(log)
+func closeLog(l *enginetest.Lab) {
+	l.Start(func(e *engine.Core) {
+		log, err := firstPartition(l).Open()
+		require.NoError(l.T, err)
+		require.NoError(l.T, log.Close())
+		e.Env().Sleep(time.Second)
+		firstPartition(l).DropLog(log)
 	})
-	l.sleep(100 * time.Millisecond)
+	l.Sleep(100 * time.Millisecond)
 }
 
 // LOG-13: a log may be closed under any number of attempts to read it. A call that may wait then
 // waits, and the others give up.
 func TestLogKeepsClosing(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.m.Hold = func(point string) time.Duration {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.Machine.Hold = func(point string) time.Duration {
 			if point == "engine: waiter popped, not served" {
 				return 10 * time.Millisecond // lets time pass while the pump retries
 			}
 			return 0
 		}
-		l.mustBoot()
-		l.topic(durableSpec)
-		l.produce("t", "job")
-		d := l.mustConsume("t")
-		require.NoError(t, l.changeVisibility(d, 0))
-		l.closeLog()
-		require.ErrorIs(t, l.deleteMessage(d), partition.ErrOutOfReach)
-		l.call(func(e *core) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.DurableSpec)
+		l.Produce("t", "job")
+		d := l.MustConsume("t")
+		require.NoError(t, changeVisibility(l, d, 0))
+		closeLog(l)
+		require.ErrorIs(t, l.DeleteMessage(d), partition.ErrOutOfReach)
+		l.Call(func(e *engine.Core) {
 			_, err := e.Replay("t", 0, 0)
 			require.Error(t, err)
 		})
-		require.Equal(t, "job", string(l.mustConsume("t").Payload))
+		require.Equal(t, "job", string(l.MustConsume("t").Payload))
 	})
 }
 
 // The same goes for the reads that refill a ledger.
 func TestLogClosesUnderARefill(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(tiny))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.sleep(time.Second)
-		l.call(func(e *core) {
-			p := l.first()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.Sleep(time.Second)
+		l.Call(func(e *engine.Core) {
+			p := firstPartition(l)
 			log, err := p.Open()
 			require.NoError(t, err)
 			tracker := p.Tracker()
@@ -172,26 +173,26 @@ func TestLogClosesUnderARefill(t *testing.T) {
 			require.ErrorIs(t, err, engine.ErrEmpty)
 			p.DropLog(log)
 		})
-		l.mustConsume("t")
+		l.MustConsume("t")
 	})
 }
 
 // MOV-04: a manifest describes an open log, even if that was closed while the lease table was read.
 func TestManifestReopensTheLog(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a")
-		l.sleep(time.Second)
-		l.m.Hold = func(point string) time.Duration {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a")
+		l.Sleep(time.Second)
+		l.Machine.Hold = func(point string) time.Duration {
 			if point != "engine: consumer state read, lease table not stored" {
 				return 0
 			}
-			l.start(func(*core) { l.first().DropLog(l.first().Log()) })
+			l.Start(func(*engine.Core) { firstPartition(l).DropLog(firstPartition(l).Log()) })
 			return time.Second
 		}
-		l.call(func(e *core) {
-			p := l.first()
+		l.Call(func(e *engine.Core) {
+			p := firstPartition(l)
 			at := metastore.PartitionEpoch{Topic: "t", Incarnation: p.Address().Incarnation, Epoch: p.Epoch()}
 			m, _, err := e.Manifest(at)
 			require.NoError(t, err)
@@ -203,21 +204,21 @@ func TestManifestReopensTheLog(t *testing.T) {
 // LOG-25: a log is reopened under its lease table, whose files are the committer's, and needs no
 // cursors unless it has children. A late report of the former log's failure leaves it open.
 func TestReopenedLogIsLeftAlone(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a", "b")
-		l.mustConsume("t")
-		failed := l.first().Log()
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a", "b")
+		l.MustConsume("t")
+		failed := firstPartition(l).Log()
+		l.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool {
 			return strings.Contains(path, "/consumer.") || strings.Contains(path, topicdir.CursorsName)
 		}})
-		l.call(func(e *core) {
-			l.first().DropLog(failed)
+		l.Call(func(e *engine.Core) {
+			firstPartition(l).DropLog(failed)
 			_, err := e.Replay("t", 0, 0)
 			require.NoError(t, err)
-			l.first().DropLog(failed)
+			firstPartition(l).DropLog(failed)
 		})
-		require.True(t, l.first().View().Open)
+		require.True(t, firstPartition(l).View().Open)
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/engine/dispatch"
 	"narad/engine/internal/partition"
 	"narad/engine/private"
 	"narad/engine/routing"
@@ -14,15 +15,16 @@ import (
 	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 // A report about something else must not pass for that of a partition which may still resend.
 func TestSurveyCountsOnlyTheParentsFeeds(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "parent", Partitions: 1})
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1})
-		state := l.engine.Metastore().State()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "parent", Partitions: 1})
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+		state := l.Engine.Metastore().State()
 		parent, _ := state.Topic("parent")
 		child, _ := state.Topic("t")
 		link := metastore.Link{Child: "t", Epoch: "0123456789abcdef"}
@@ -48,22 +50,22 @@ func TestSurveyCountsOnlyTheParentsFeeds(t *testing.T) {
 
 // RCL-04: a record stays while a WAL, a spill log or a parent may send it again.
 func TestEverySenderPinsItsRecords(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.topic(engine.TopicSpec{Name: "child", Partitions: 1})
-		l.into(0, texts(3)...)
-		link := l.attach("t", "child", 0)
-		l.close()
-		l.mustBoot()
-		l.call(func(e *core) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.CreateTopic(engine.TopicSpec{Name: "child", Partitions: 1})
+		l.ProduceInto(0, enginetest.Texts(3)...)
+		link := l.Attach("t", "child", 0)
+		l.Close()
+		l.MustBoot()
+		l.Call(func(e *engine.Core) {
 			const feed = 7
 			pin := func(topic string, source uint32, next uint64) private.DiskPin {
-				s, pin := sharedOf(e).Survey()
+				s, pin := e.Shared().Survey()
 				require.Zero(t, pin)
 				return s.Resender(topic, []segment.Ceiling{{Source: source, Next: next}})
 			}
-			at := l.first().Address()
+			at := firstPartition(l).Address()
 			file := topicdir.Cursors{
 				Incarnation: at.Incarnation,
 				Cursors:     []topicdir.Cursor{{Child: "child", Epoch: link.Epoch, Next: 2}},
@@ -72,9 +74,9 @@ func TestEverySenderPinsItsRecords(t *testing.T) {
 			require.NoError(t, err)
 			require.EqualValues(t, 3, status.HighWatermark)
 
-			l.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: contains(topicdir.CursorsName)})
+			l.Machine.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: enginetest.Contains(topicdir.CursorsName)})
 			require.Error(t, e.SaveCursors(at, 0, file, []uint32{feed}))
-			l.m.ClearFaults()
+			l.Machine.ClearFaults()
 			require.Equal(t, private.PinParent, pin("child", feed, 1).By, "no cursor is durable")
 			require.NoError(t, e.SaveCursors(at, 0, file, []uint32{feed}))
 			require.Zero(t, pin("child", feed, 2))
@@ -84,12 +86,12 @@ func TestEverySenderPinsItsRecords(t *testing.T) {
 			own, err := e.Senders()
 			require.NoError(t, err)
 			source, next := own.WAL.Source, own.WAL.End+1
-			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: only("p00000")})
+			l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: enginetest.SegmentsOf("p00000")})
 			require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("x")}))
 			require.False(t, e.AwaitDispatched(e.Now().Add(time.Millisecond)))
-			require.True(t, hostOf(e).MayResend(segment.Ceiling{Source: source, Next: next}))
-			require.False(t, hostOf(e).MayResend(segment.Ceiling{Source: source + 1, Next: next}))
-			envOf(e).Sleep(spillAfter + 5*time.Second)
+			require.True(t, e.Shared().Host().MayResend(segment.Ceiling{Source: source, Next: next}))
+			require.False(t, e.Shared().Host().MayResend(segment.Ceiling{Source: source + 1, Next: next}))
+			e.Env().Sleep(dispatch.SpillAfter + 5*time.Second)
 			require.Zero(t, pin("child", source, next), "the WAL has passed it")
 			require.Equal(t, private.PinIngress, pin("t", source, next).By, "it is spilled")
 		})
@@ -98,42 +100,42 @@ func TestEverySenderPinsItsRecords(t *testing.T) {
 
 // RCL-03: nothing is removed on the word of a stale replica, or of only some nodes.
 func TestSurveyNeedsTheWholeCluster(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		n := c.nodes[1]
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		n := c.Nodes[1]
 		pin := func() (pin private.DiskPin) {
-			n.call(func(e *core) { _, pin = sharedOf(e).Survey() })
+			n.Call(func(e *engine.Core) { _, pin = e.Shared().Survey() })
 			return pin
 		}
 		require.Zero(t, pin())
-		n.silent = "n2"
+		n.Silent = "n2"
 		require.Equal(t, private.DiskPin{By: private.PinNode, Node: "n2"}, pin())
-		n.lapsed = true
+		n.Lapsed = true
 		require.Equal(t, private.PinQuorum, pin().By)
-		n.lapsed, c.metaErr = false, metastore.ErrNoLeader
+		n.Lapsed, c.MetaErr = false, metastore.ErrNoLeader
 		require.Equal(t, private.PinQuorum, pin().By)
 	})
 }
 
 // RCL-04: only the leader reports a cursor, since its successor may have moved it back.
 func TestDeposedLeaderReportsNoCursor(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		n, link := c.leader, metastore.Link{Epoch: "0123456789abcdef"}
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		n, link := c.Leader, metastore.Link{Epoch: "0123456789abcdef"}
 		for _, deposed := range []bool{false, true} {
-			n.call(func(e *core) {
-				p := n.first()
+			n.Call(func(e *engine.Core) {
+				p := firstPartition(n.Lab)
 				if deposed {
-					c.onApplied = func() {
-						c.onApplied, c.leader = nil, c.nodes[1]
-						c.term++
-						envOf(e).Sleep(time.Second)
+					c.OnApplied = func() {
+						c.OnApplied, c.Leader = nil, c.Nodes[1]
+						c.Term++
+						e.Env().Sleep(time.Second)
 					}
 				}
 				file := topicdir.Cursors{
 					Incarnation: p.Address().Incarnation,
 					Cursors:     []topicdir.Cursor{{Child: "child", Epoch: link.Epoch}},
 				}
-				require.NoError(t, e.SaveCursors(p.Address(), uint64(c.term), file, []uint32{1}))
+				require.NoError(t, e.SaveCursors(p.Address(), uint64(c.Term), file, []uint32{1}))
 				_, reported := p.SavedCursor(link)
 				require.Equal(t, !deposed, reported)
 			})
@@ -142,11 +144,11 @@ func TestDeposedLeaderReportsNoCursor(t *testing.T) {
 }
 
 func TestSurveyOfAClosedEngineReleasesNothing(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.call(func(e *core) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.Call(func(e *engine.Core) {
 			require.NoError(t, e.Close())
-			_, pin := sharedOf(e).Survey()
+			_, pin := e.Shared().Survey()
 			require.Equal(t, private.PinPending, pin.By)
 		})
 	})

@@ -24,11 +24,12 @@ import (
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/sim/enginetest"
 )
 
 // laggard is a replica with every kind of file, which lacks the end of its group's log.
 type laggard struct {
-	*peer
+	*enginetest.Peer
 	entries [][]byte // the whole log
 	missed  int      // the first one that it lacks
 	found   string   // what the operation has returned, other than an error
@@ -45,14 +46,14 @@ type replicaOutcome struct {
 // and no damage, or do without the call. Repeated if it has failed, it must durably leave what it
 // does without a fault, and keep the same former copies (R7).
 func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) error) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
 		n := newLaggard(c)
 		if prepare != nil {
-			n.call(func(*core) { prepare(n) })
+			n.Call(func(*engine.Core) { prepare(n) })
 		}
-		n.m.CrashProcess()
-		n.m.Disk().SyncAll()
-		start := n.m.Disk().Clone()
+		n.Machine.CrashProcess()
+		n.Machine.Disk().SyncAll()
+		start := n.Machine.Disk().Clone()
 
 		var want replicaOutcome
 		var wantKept []string
@@ -60,7 +61,7 @@ func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) er
 		for nth := 0; ; nth++ {
 			n.restartOn(start.Clone())
 			calls, failed := 0, ""
-			n.m.AimFault(sim.FailRetryable, sim.OpAny, func(path string) bool {
+			n.Machine.AimFault(sim.FailRetryable, sim.OpAny, func(path string) bool {
 				if strings.Contains(path, "topics/t") {
 					if calls++; calls == nth {
 						failed = fmt.Sprint("call ", nth, ", on ", path)
@@ -68,24 +69,24 @@ func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) er
 				}
 				return failed != ""
 			})
-			n.call(func(*core) {
+			n.Call(func(*engine.Core) {
 				err := do(n)
-				n.m.ClearFaults()
+				n.Machine.ClearFaults()
 				// The lack of a fill's mark would show only after a crash in the middle.
 				if err != nil || strings.Contains(failed, partition.FillMark) {
 					require.Regexp(t, syscall.EIO.Error()+"|"+syscall.ENOSPC.Error(), err, failed)
 					require.NoError(t, do(n), failed)
 				}
-				if r := n.partition().Replica(); r.RemoveAt().Load() != 0 { // as Probe does later
+				if r := firstPartition(n.Lab).Replica(); r.RemoveAt().Load() != 0 { // as Probe does later
 					require.NoError(t, r.Locked(r.RetryRemoval), failed)
 				}
 			})
 			if nth == 0 {
-				damaged = n.needsFill
+				damaged = n.NeedsFill
 			} else if failed == "" {
 				return
 			}
-			require.Equal(t, damaged, n.needsFill, failed)
+			require.Equal(t, damaged, n.NeedsFill, failed)
 
 			got, kept := n.outcome()
 			if nth == 0 {
@@ -97,39 +98,39 @@ func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) er
 	})
 }
 
-func newLaggard(c *trio) *laggard {
-	c.withProgress()
-	n := &laggard{peer: c.nodes[1]}
-	c.leader.send(delayedMessages(10, time.Hour)...)
-	require.NotEmpty(c.t, c.agree("t").ledger.Runs)
-	n.cut, n.missed = true, len(c.log)
-	c.leader.send(delayedMessages(10, time.Hour)...)
-	c.sleep(2 * time.Second)
-	c.leader.cut = true // it stays as it is
-	c.nodes[2].m.CrashProcess()
-	for _, p := range c.log[:c.leader.applied] {
+func newLaggard(c *enginetest.Trio) *laggard {
+	withProgress(c)
+	n := &laggard{Peer: c.Nodes[1]}
+	send(c.Leader, delayedMessages(10, time.Hour)...)
+	require.NotEmpty(c.T, agree(c, "t").ledger.Runs)
+	n.Cut, n.missed = true, len(c.Log)
+	send(c.Leader, delayedMessages(10, time.Hour)...)
+	c.Sleep(2 * time.Second)
+	c.Leader.Cut = true // it stays as it is
+	c.Nodes[2].Machine.CrashProcess()
+	for _, p := range c.Log[:c.Leader.Applied] {
 		n.entries = append(n.entries, p.Entry)
 	}
 	return n
 }
 
 func (n *laggard) restartOn(d *disk.Disk) {
-	n.m.CrashProcess()
-	n.m.ReplaceDisk(d)
-	n.up()
-	n.c.sleep(200 * time.Millisecond)
+	n.Machine.CrashProcess()
+	n.Machine.ReplaceDisk(d)
+	n.Up()
+	n.Trio.Sleep(200 * time.Millisecond)
 }
 
 // outcome cuts the power. It also returns the segments of the copies that are not in use.
 func (n *laggard) outcome() (o replicaOutcome, kept []string) {
-	image := n.m.Disk().Clone()
+	image := n.Machine.Disk().Clone()
 	image.PowerLoss(nil)
 	root, err := disk.FS(image).OpenRoot("data/topics/t", false)
-	require.NoError(n.t, err)
+	require.NoError(n.T, err)
 	o.found, o.live = n.found, map[string]string{}
-	walkDir(root, "", func(name string, _ int64) {
+	enginetest.WalkDir(root, "", func(name string, _ int64) {
 		name = strings.TrimPrefix(name, "/")
-		b, _ := vfs.ReadFile(root, name, mib) // fails for a directory
+		b, _ := vfs.ReadFile(root, name, enginetest.MiB) // fails for a directory
 		switch base, ext := path.Base(name), path.Ext(name); {
 		case strings.Contains(name, ".aside-"):
 			if ext == ".log" && len(b) > 0 {
@@ -148,13 +149,13 @@ func (n *laggard) outcome() (o replicaOutcome, kept []string) {
 	})
 	root.Close()
 	n.restartOn(image)
-	n.call(func(*core) { o.verified = fmt.Sprint(n.group().Verify()) })
+	n.Call(func(*engine.Core) { o.verified = fmt.Sprint(n.group().Verify()) })
 	return o, kept
 }
 
 var steadyFiles = []string{committer.AheadFile, topicdir.CursorsName, segment.BoundsFile}
 
-func (n *laggard) group() routing.Replica { return n.engine.Replica(1) }
+func (n *laggard) group() routing.Replica { return n.Engine.Replica(1) }
 
 func (n *laggard) apply(entries ...[]byte) error {
 	if err := n.group().Apply(entries, 0, routing.UnknownClock); err != nil {
@@ -164,7 +165,7 @@ func (n *laggard) apply(entries ...[]byte) error {
 }
 
 func (n *laggard) fetch(request []byte) (reply []byte, err error) {
-	n.on(n.c.leader, func() { reply, err = n.c.leader.engine.Replica(1).Serve(request) })
+	n.On(n.Trio.Leader, func() { reply, err = n.Trio.Leader.Engine.Replica(1).Serve(request) })
 	return reply, err
 }
 
@@ -174,24 +175,24 @@ func (n *laggard) fill() error { return n.group().Fill(n.fetch) }
 func losing(names ...string) func(*laggard) {
 	return func(n *laggard) {
 		for _, name := range names {
-			name = path.Join(n.partition().Path(), name)
-			require.NoError(n.t, vfs.RemoveAll(n.engine.Root(), name))
+			name = path.Join(firstPartition(n.Lab).Path(), name)
+			require.NoError(n.T, vfs.RemoveAll(n.Engine.Root(), name))
 		}
 	}
 }
 
 // withTwoCopies sets the replica's copy aside, and gives it a longer one.
 func withTwoCopies(n *laggard) {
-	require.NoError(n.t, errors.Join(n.group().SetAside(), n.apply(n.entries...)))
+	require.NoError(n.T, errors.Join(n.group().SetAside(), n.apply(n.entries...)))
 }
 
 // withExpiredSource has the leader remove all its records.
 func withExpiredSource(n *laggard) {
-	source := n.c.leader
-	n.on(source, func() {
-		p := source.partition()
+	source := n.Trio.Leader
+	n.On(source, func() {
+		p := firstPartition(source.Lab)
 		x := p.Replica().Entry(entry.Oldest, p.Replica().Tenure().Load().Next()).Encode(0)
-		require.NoError(n.t, source.engine.Replica(1).Apply([][]byte{x}, 0, routing.UnknownClock))
+		require.NoError(n.T, source.Engine.Replica(1).Apply([][]byte{x}, 0, routing.UnknownClock))
 	})
 }
 
@@ -207,16 +208,16 @@ func TestReplicaFaultsInLead(t *testing.T) {
 			return err
 		}
 		defer n.group().StepDown()
-		err := n.group().Lead(peerTerm{n.peer, 1})
-		require.Equal(n.t, err == nil, n.partition().Absent() == nil, "it serves, given %v", err)
+		err := n.group().Lead(n.Term(1))
+		require.Equal(n.T, err == nil, firstPartition(n.Lab).Absent() == nil, "it serves, given %v", err)
 		return err
 	})
 }
 
 func TestReplicaFaultsInLeadWithoutBounds(t *testing.T) {
 	sweepReplica(t, losing(segment.BoundsFile), func(n *laggard) error {
-		err := n.group().Lead(peerTerm{n.peer, 1})
-		require.Error(n.t, err)
+		err := n.group().Lead(n.Term(1))
+		require.Error(n.T, err)
 		if errors.Is(err, routing.ErrReplicaDamaged) {
 			return nil
 		}
@@ -226,17 +227,17 @@ func TestReplicaFaultsInLeadWithoutBounds(t *testing.T) {
 
 // withArrivingRun applies a chunk of a run that no checkpoint names yet.
 func withArrivingRun(n *laggard) {
-	x := n.partition().Replica().Entry(entry.Run, 0)
+	x := firstPartition(n.Lab).Replica().Entry(entry.Run, 0)
 	x.ID, x.Body = 42, []byte("the first chunk")
-	require.NoError(n.t, n.apply(x.Encode(0)))
+	require.NoError(n.T, n.apply(x.Encode(0)))
 	_, err := n.group().Serve(entry.Entry{Kind: entry.AskRun, At: x.At, ID: x.ID}.Encode(0))
-	require.NoError(n.t, err)
+	require.NoError(n.T, err)
 }
 
 func TestReplicaFaultsInServe(t *testing.T) {
 	sweepReplica(t, withArrivingRun, func(n *laggard) error {
 		n.found = ""
-		r := n.partition().Replica()
+		r := firstPartition(n.Lab).Replica()
 		asks := []entry.Entry{r.Entry(entry.AskState, 0), r.Entry(entry.AskRecords, 0)}
 		for ; len(asks) > 0; asks = asks[1:] {
 			b, err := n.group().Serve(asks[0].Encode(0))
@@ -244,11 +245,11 @@ func TestReplicaFaultsInServe(t *testing.T) {
 				return err
 			}
 			reply, err := entry.ParseAll(b)
-			require.NoError(n.t, err)
+			require.NoError(n.T, err)
 			for _, x := range reply {
 				n.found += fmt.Sprintln(x.Kind, x.ID, x.Offset, x.Body)
 				if x.Kind == entry.ReplyEnd { // the clocks are a minute apart
-					n.found += fmt.Sprintln(n.m.Wall().UnixMilli()-x.StampMs > 30_000)
+					n.found += fmt.Sprintln(n.Machine.Wall().UnixMilli()-x.StampMs > 30_000)
 				}
 				if x.Kind == entry.ReplyRunSize {
 					x.Kind, x.Offset = entry.AskRun, 0
@@ -264,7 +265,7 @@ func TestReplicaFaultsInFill(t *testing.T) {
 	sweepReplica(t, nil, func(n *laggard) error {
 		err := n.fill()
 		if err != nil { // an intact copy stays usable
-			require.NoError(n.t, n.apply(n.entries[0]))
+			require.NoError(n.T, n.apply(n.entries[0]))
 		}
 		return err
 	})
@@ -288,8 +289,8 @@ func TestReplicaFaultsInRemoval(t *testing.T) {
 		if err := n.apply(n.entries[n.missed:]...); err != nil {
 			return err
 		}
-		end := n.c.leader.partition().Replica().Tenure().Load().Next()
-		return n.apply(n.partition().Replica().Entry(entry.Oldest, end).Encode(0))
+		end := firstPartition(n.Trio.Leader.Lab).Replica().Tenure().Load().Next()
+		return n.apply(firstPartition(n.Lab).Replica().Entry(entry.Oldest, end).Encode(0))
 	})
 }
 
@@ -313,9 +314,9 @@ func TestReplicaFaultsInVerify(t *testing.T) {
 
 // A source may fail at any request. The fill then fails too, and the next one completes the copy.
 func TestFillReportsEachFailedRequest(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
 		n := newLaggard(c)
-		n.call(func(*core) {
+		n.Call(func(*engine.Core) {
 			for nth, calls := 1, 1; calls >= nth-1; nth++ {
 				require.NoError(t, n.group().SetAside())
 				calls = 0
@@ -340,10 +341,10 @@ func TestFillReportsEachFailedRequest(t *testing.T) {
 
 // A reader finds damage during a fill's last step. The records copied so far have their true age.
 func TestFillMeetsDamageAtItsEnd(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
 		n := newLaggard(c)
-		r, last := n.partition().Replica(), false
-		n.m.Hold = func(point string) time.Duration {
+		r, last := firstPartition(n.Lab).Replica(), false
+		n.Machine.Hold = func(point string) time.Duration {
 			if last && point == "engine: records applied, consumer state not" {
 				_ = r.Damaged(errors.New("a corrupt record"))
 			}
@@ -353,7 +354,7 @@ func TestFillMeetsDamageAtItsEnd(t *testing.T) {
 			}
 			return 0
 		}
-		n.call(func(*core) { require.ErrorIs(t, n.fill(), routing.ErrReplicaDamaged) })
+		n.Call(func(*engine.Core) { require.ErrorIs(t, n.fill(), routing.ErrReplicaDamaged) })
 		require.Less(t, r.State().Clocks().SlowestMs, time.Hour.Milliseconds())
 	})
 }

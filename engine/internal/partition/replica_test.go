@@ -33,6 +33,7 @@ import (
 	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 func numberedPayloads(from, to int) (payloads []string) {
@@ -51,58 +52,58 @@ func delayedMessages(n int, d time.Duration) (messages []engine.Message) {
 }
 
 func TestReplicasAgreeAcrossLeadersAndPowerLosses(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
 		for round := range 6 {
-			leader := c.elect(2 - round%3) // mostly to a node whose clock is behind
-			other := c.nodes[round%2]
-			other.produce("t", numberedPayloads(10*round, 10*round+10)...)
+			leader := c.Elect(2 - round%3) // mostly to a node whose clock is behind
+			other := c.Nodes[round%2]
+			other.Produce("t", numberedPayloads(10*round, 10*round+10)...)
 			if other != leader {
-				other.refuses("t")
-				other.m.PowerLoss()
-				other.up()
+				refuses(other, "t")
+				other.Machine.PowerLoss()
+				other.Up()
 			}
-			require.Equal(t, numberedPayloads(10*round, 10*round+10), c.drain("t"))
+			require.Equal(t, numberedPayloads(10*round, 10*round+10), drain(c, "t"))
 		}
-		files := c.agree("t")
+		files := agree(c, "t")
 		require.EqualValues(t, 59, files.acks.Committed)
 		for i, r := range files.records[1:] {
 			require.GreaterOrEqual(t, r.CommittedMs, files.records[i].CommittedMs)
 			require.False(t, r.Origin.IsZero())
 			require.NotEqual(t, r.Attributes().ID, files.records[i].Attributes().ID)
 		}
-		for _, n := range c.nodes {
-			require.Zero(t, n.repairs)
+		for _, n := range c.Nodes {
+			require.Zero(t, n.Repairs)
 		}
 	})
 }
 
 // One node catches up from the log and one from a fill, with several partitions in each group.
 func TestEveryPartitionOfAGroupIsReplicated(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
 		const partitions = 2 * metastore.Groups
 		spec := engine.TopicSpec{Name: "t", Partitions: partitions, Tracked: true}
 		spec.Replicas = 3
-		c.leader.topic(spec)
-		c.leader.topic(engine.TopicSpec{Name: "plain"})
-		c.sleep(time.Second)
-		c.nodes[1].cut, c.nodes[2].cut = true, true
+		c.Leader.CreateTopic(spec)
+		c.Leader.CreateTopic(engine.TopicSpec{Name: "plain"})
+		c.Sleep(time.Second)
+		c.Nodes[1].Cut, c.Nodes[2].Cut = true, true
 		var batch []engine.Message
 		for i, p := range numberedPayloads(0, partitions) {
 			batch = append(batch, engine.Message{Partition: engine.Pin(int32(i)), Payload: []byte(p)})
 		}
-		c.leader.send(batch...)
+		send(c.Leader, batch...)
 		for range 2 { // each goes to the partition that knows its ID
-			c.leader.send(engine.Message{ID: "once", Payload: []byte("once")})
+			send(c.Leader, engine.Message{ID: "once", Payload: []byte("once")})
 		}
-		c.nodes[1].onFetch = func() { t.Error("it has skipped entries") }
-		c.nodes[1].cut = false
-		c.compact()
-		c.nodes[2].cut = false
-		c.await("the fill", func() bool { return c.nodes[2].synced >= c.base })
+		c.Nodes[1].OnFetch = func() { t.Error("it has skipped entries") }
+		c.Nodes[1].Cut = false
+		compact(c)
+		c.Nodes[2].Cut = false
+		c.Await("the fill", func() bool { return c.Nodes[2].Synced >= c.Base })
 
 		for _, i := range []int{1, 2} {
-			c.elect(i).call(func(e *core) {
+			c.Elect(i).Call(func(e *engine.Core) {
 				for p := range int32(partitions) {
 					d, err := e.Replay("t", p, 0)
 					require.NoError(t, err)
@@ -110,75 +111,75 @@ func TestEveryPartitionOfAGroupIsReplicated(t *testing.T) {
 				}
 			})
 		}
-		require.Len(t, c.drain("t"), partitions+1)
+		require.Len(t, drain(c, "t"), partitions+1)
 	})
 }
 
 // The trio refuses a longer entry.
 func TestLargeBatchTakesSeveralEntries(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.send(slices.Repeat([]engine.Message{{Payload: make([]byte, entry.TargetBytes/8)}}, 11)...)
-		require.Len(t, c.drain("t"), 11)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		send(c.Leader, slices.Repeat([]engine.Message{{Payload: make([]byte, entry.TargetBytes/8)}}, 11)...)
+		require.Len(t, drain(c, "t"), 11)
 	})
 }
 
 // A node that may have missed a change must not act on what it takes a group's partitions to be.
 func TestReplicaBehindItsMetastoreIsNotReady(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		n := c.nodes[1]
-		notReady := func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		n := c.Nodes[1]
+		notReady := func(e *engine.Core) {
 			r := e.Replica(1)
 			for _, err := range []error{r.Verify(), r.SetAside()} {
 				require.ErrorIs(t, err, routing.ErrNotReady)
 			}
 		}
-		n.cut = true
-		c.topic(engine.TopicSpec{Name: "t"})
-		require.ErrorIs(t, n.fillWith(func(entry.Entry, []byte) {}), routing.ErrNotReady)
+		n.Cut = true
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		require.ErrorIs(t, fillWith(n, func(entry.Entry, []byte) {}), routing.ErrNotReady)
 
-		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, Only: contains("topics/t")})
-		n.call(func(e *core) {
-			n.store.Publish(c.meta)
+		n.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, Only: enginetest.Contains("topics/t")})
+		n.Call(func(e *engine.Core) {
+			n.Store.Publish(c.Meta)
 			notReady(e) // the follower has yet to run
-			envOf(e).Sleep(time.Second)
+			e.Env().Sleep(time.Second)
 			notReady(e) // it has failed
 		})
-		n.m.ClearFaults()
-		require.NoError(t, n.verify())
+		n.Machine.ClearFaults()
+		require.NoError(t, verify(n))
 
-		n.m.CrashProcess()
-		c.metaErr = metastore.ErrNoLeader
-		n.up()
-		n.call(func(e *core) {
+		n.Machine.CrashProcess()
+		c.MetaErr = metastore.ErrNoLeader
+		n.Up()
+		n.Call(func(e *engine.Core) {
 			require.Error(t, e.DeleteTopic("t"))
-			envOf(e).Sleep(time.Second)
+			e.Env().Sleep(time.Second)
 			notReady(e)
 		})
 	})
 }
 
 func TestRecordsAreSequencedOnlyByTheirLeader(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		x := c.leader.partition().Replica().Entry(entry.Records, 0)
-		sequence := func(n *peer) (err error) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		x := firstPartition(c.Leader.Lab).Replica().Entry(entry.Records, 0)
+		sequence := func(n *enginetest.Peer) (err error) {
 			b := x.EncodeRecords(make([]segment.Record, 1))
-			n.call(func(e *core) { err = e.Replica(1).Sequence(b) })
+			n.Call(func(e *engine.Core) { err = e.Replica(1).Sequence(b) })
 			return err
 		}
-		require.ErrorIs(t, sequence(c.nodes[1]), routing.ErrNotReady)
-		c.leader.purge("t")
-		require.ErrorIs(t, sequence(c.leader), engine.ErrTopicChanged)
+		require.ErrorIs(t, sequence(c.Nodes[1]), routing.ErrNotReady)
+		c.Leader.PurgeTopic("t")
+		require.ErrorIs(t, sequence(c.Leader), engine.ErrTopicChanged)
 		x.Version = math.MaxUint64
-		require.ErrorIs(t, sequence(c.leader), routing.ErrNotReady)
+		require.ErrorIs(t, sequence(c.Leader), routing.ErrNotReady)
 
-		c.nodes[1].call(func(e *core) {
+		c.Nodes[1].Call(func(e *engine.Core) {
 			e.AttachGroups(nil) // as before the groups have started
 			require.ErrorContains(t, e.ProduceBatch("t", delayedMessages(1, 0)), "replication has not started")
 		})
-		c.leader.lapsed = true
-		c.leader.call(func(e *core) {
+		c.Leader.Lapsed = true
+		c.Leader.Call(func(e *engine.Core) {
 			require.ErrorContains(t, e.ProduceBatch("t", delayedMessages(1, 0)), "membership lease has expired")
 		})
 	})
@@ -186,124 +187,124 @@ func TestRecordsAreSequencedOnlyByTheirLeader(t *testing.T) {
 
 func TestGroupIsAwaitedByConsumers(t *testing.T) {
 	for _, durable := range []bool{false, true} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t", DurableLeases: durable})
-			c.leader.call(func(e *core) { require.Equal(t, durable, e.Replica(1).Awaited()) })
-			c.leader.waiting(engine.AnyPartition, 20*time.Second)
-			c.sleep(time.Second)
-			c.leader.call(func(e *core) { require.True(t, e.Replica(1).Awaited()) })
-			passes := count[event.PumpPass](c.leader.lab)
-			c.sleep(time.Second)
-			require.Equal(t, passes, count[event.PumpPass](c.leader.lab), "a tick wakes nobody")
-			c.leader.delete("t")
-			c.leader.call(func(e *core) { require.False(t, e.Replica(1).Awaited()) })
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t", DurableLeases: durable})
+			c.Leader.Call(func(e *engine.Core) { require.Equal(t, durable, e.Replica(1).Awaited()) })
+			c.Leader.StartConsume(engine.AnyPartition, 20*time.Second)
+			c.Sleep(time.Second)
+			c.Leader.Call(func(e *engine.Core) { require.True(t, e.Replica(1).Awaited()) })
+			passes := enginetest.Count[event.PumpPass](c.Leader.Lab)
+			c.Sleep(time.Second)
+			require.Equal(t, passes, enginetest.Count[event.PumpPass](c.Leader.Lab), "a tick wakes nobody")
+			c.Leader.DeleteTopic("t")
+			c.Leader.Call(func(e *engine.Core) { require.False(t, e.Replica(1).Awaited()) })
 		})
 	}
 }
 
 func TestFlushWaitsForProposedRecords(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		flush := func(n *peer) (ok bool) {
-			n.call(func(e *core) { ok = e.AwaitDispatched(envOf(e).Now().Add(time.Second)) })
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		flush := func(n *enginetest.Peer) (ok bool) {
+			n.Call(func(e *engine.Core) { ok = e.AwaitDispatched(e.Env().Now().Add(time.Second)) })
 			return ok
 		}
-		c.leader.cut = true
-		c.leader.produce("t", "a")
-		c.leader.requireEmpty("t", 0)
-		require.Positive(t, c.leader.hurries, "a consumer wants the record")
-		require.False(t, flush(c.leader))
-		require.True(t, flush(c.nodes[1]))
-		c.leader.cut = false
-		require.True(t, flush(c.leader))
+		c.Leader.Cut = true
+		c.Leader.Produce("t", "a")
+		c.Leader.RequireEmpty("t", 0)
+		require.Positive(t, c.Leader.Hurries, "a consumer wants the record")
+		require.False(t, flush(c.Leader))
+		require.True(t, flush(c.Nodes[1]))
+		c.Leader.Cut = false
+		require.True(t, flush(c.Leader))
 	})
 }
 
 func TestDeposedLeaderLeavesNoTrace(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true, Backoff: []time.Duration{time.Hour}})
-		old := c.leader
-		old.produce("t", "a", "b", "c")
-		c.agree("t")
-		old.cut = true
-		c.elect(1)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true, Backoff: []time.Duration{time.Hour}})
+		old := c.Leader
+		old.Produce("t", "a", "b", "c")
+		agree(c, "t")
+		old.Cut = true
+		c.Elect(1)
 
-		require.NoError(t, old.ack(old.mustConsume("t")))
-		failed, held := old.mustConsume("t"), old.mustConsume("t")
-		old.call(func(e *core) { require.NoError(t, e.Nack("t", failed.Handle)) })
-		c.sleep(3 * time.Second)
-		old.cut = false
-		c.agree("t")
-		require.ErrorIs(t, old.ack(held), private.ErrElsewhere)
+		require.NoError(t, old.Ack(old.MustConsume("t")))
+		failed, held := old.MustConsume("t"), old.MustConsume("t")
+		old.Call(func(e *engine.Core) { require.NoError(t, e.Nack("t", failed.Handle)) })
+		c.Sleep(3 * time.Second)
+		old.Cut = false
+		agree(c, "t")
+		require.ErrorIs(t, old.Ack(held), private.ErrElsewhere)
 
-		c.elect(0)
-		require.ErrorIs(t, old.ack(held), engine.ErrLeaseGone)
-		require.Equal(t, []string{"a", "b", "c"}, c.drain("t"))
+		c.Elect(0)
+		require.ErrorIs(t, old.Ack(held), engine.ErrLeaseGone)
+		require.Equal(t, []string{"a", "b", "c"}, drain(c, "t"))
 	})
 }
 
 func TestFullQuorumRefusesRecordsButNotAcks(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "accepted")
-		c.quorumFull = true
-		c.leader.call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "accepted")
+		c.QuorumFull = true
+		c.Leader.Call(func(e *engine.Core) {
 			require.ErrorIs(t, e.ProduceBatch("t", []engine.Message{{Payload: []byte("refused")}}), engine.ErrDiskFull)
 		})
-		require.Equal(t, []string{"accepted"}, c.drain("t"))
-		require.Zero(t, c.agree("t").acks.Committed)
+		require.Equal(t, []string{"accepted"}, drain(c, "t"))
+		require.Zero(t, agree(c, "t").acks.Committed)
 	})
 }
 
 func TestHandoverUndoesNoAck(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		old := c.leader
-		old.produce("t", "a", "b", "c")
-		a, b := old.mustConsume("t"), old.mustConsume("t")
-		old.call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		old := c.Leader
+		old.Produce("t", "a", "b", "c")
+		a, b := old.MustConsume("t"), old.MustConsume("t")
+		old.Call(func(e *engine.Core) {
 			require.NoError(t, e.Ack("t", b.Handle))
-			old.always(routing.Replica.PrepareHandover)
+			old.EachReplica(routing.Replica.PrepareHandover)
 			require.ErrorIs(t, e.Ack("t", a.Handle), private.ErrFrozen)
 		})
-		c.elect(1)
-		require.Equal(t, []string{"a", "c"}, c.drain("t"))
+		c.Elect(1)
+		require.Equal(t, []string{"a", "c"}, drain(c, "t"))
 	})
 }
 
 // The ledger changes while its checkpoint waits for a run.
 func TestHandoverShipsWhatFollowsAWaitingCheckpoint(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		old := c.leader
-		old.failReads(".run")
-		old.send(append(delayedMessages(10, time.Hour), engine.Message{Payload: []byte("acked")})...)
-		d, led := old.mustConsume("t"), old.partition().Replica().Tenure().Load()
-		c.await("a checkpoint waits", func() bool { return led.Waiting() != nil })
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		old := c.Leader
+		old.FailReads(".run")
+		send(old, append(delayedMessages(10, time.Hour), engine.Message{Payload: []byte("acked")})...)
+		d, led := old.MustConsume("t"), firstPartition(old.Lab).Replica().Tenure().Load()
+		c.Await("a checkpoint waits", func() bool { return led.Waiting() != nil })
 		require.True(t, led.Names(led.Waiting().Unsent()[0].ID))
 		require.False(t, led.Names(math.MaxUint64))
-		old.call(func(e *core) {
+		old.Call(func(e *engine.Core) {
 			require.NoError(t, e.Ack("t", d.Handle))
-			old.m.ClearFaults()
-			old.partition().Replica().Ship(led, 0, partition.FullBatch)
+			old.Machine.ClearFaults()
+			firstPartition(old.Lab).Replica().Ship(led, 0, partition.FullBatch)
 			require.NotNil(t, led.Waiting(), "it has exceeded its number of chunks")
-			old.always(routing.Replica.PrepareHandover)
+			old.EachReplica(routing.Replica.PrepareHandover)
 		})
-		c.elect(1)
-		require.Empty(t, c.drain("t"))
+		c.Elect(1)
+		require.Empty(t, drain(c, "t"))
 	})
 }
 
 func TestFollowerHasNothingToHandOverOrCount(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.nodes[1].call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Nodes[1].Call(func(e *engine.Core) {
 			e.WatchHandovers(func(dispatch.Address, uint64, env.Instant) (topicdir.Cursors, bool) {
 				return topicdir.Cursors{}, true
 			})
 			e.Replica(1).PrepareHandover()
-			require.Empty(t, c.log)
-			p := c.nodes[1].partition()
+			require.Empty(t, c.Log)
+			p := firstPartition(c.Nodes[1].Lab)
 			require.True(t, p.Halted() && !p.InDoubt())
 			_, err := p.Replica().CommitOnce(routing.Commit{Records: make([]segment.Record, 1)})
 			require.ErrorIs(t, err, private.ErrElsewhere)
@@ -321,34 +322,34 @@ func TestFollowerHasNothingToHandOverOrCount(t *testing.T) {
 
 // An idle leader that closed the partition would reopen it from files that lack the ack.
 func TestAckSurvivesALateProposal(t *testing.T) {
-	pause := func(c *trio) { envOf(c.leader.engine).Sleep(10 * time.Second) }
-	for name, obstruct := range map[string]func(c *trio){
-		"no tick": func(c *trio) { c.leader.jobs = append(c.leader.jobs, func() { pause(c) }) },
-		"slow":    func(c *trio) { c.onPropose = func() error { pause(c); return nil } },
-		"refused": func(c *trio) { c.onPropose = func() error { return engine.ErrUnavailable } },
-		"pending": func(c *trio) { c.leader.cut = true },
-		"unsaved": func(c *trio) { c.leader.unsynced = true },
+	pause := func(c *enginetest.Trio) { c.Leader.Engine.Env().Sleep(10 * time.Second) }
+	for name, obstruct := range map[string]func(c *enginetest.Trio){
+		"no tick": func(c *enginetest.Trio) { c.Leader.Jobs = append(c.Leader.Jobs, func() { pause(c) }) },
+		"slow":    func(c *enginetest.Trio) { c.OnPropose = func() error { pause(c); return nil } },
+		"refused": func(c *enginetest.Trio) { c.OnPropose = func() error { return engine.ErrUnavailable } },
+		"pending": func(c *enginetest.Trio) { c.Leader.Cut = true },
+		"unsaved": func(c *enginetest.Trio) { c.Leader.Unsynced = true },
 	} {
 		for _, tracked := range []bool{false, true} {
-			inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
-				c.topic(engine.TopicSpec{Name: "t", Tracked: tracked})
-				n := c.leader
+			enginetest.RunTrio(t, engine.Options{IdleAfter: time.Second}, func(c *enginetest.Trio) {
+				c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: tracked})
+				n := c.Leader
 				if tracked { // so that only the ledger has the ack
-					n.send(delayedMessages(1, time.Hour)...)
+					send(n, delayedMessages(1, time.Hour)...)
 				}
-				n.produce("t", "a")
-				d := n.mustConsume("t")
-				c.agree("t")
+				n.Produce("t", "a")
+				d := n.MustConsume("t")
+				agree(c, "t")
 				obstruct(c)
-				c.sleep(2 * trioStep)
-				require.NoError(t, n.ack(d))
-				c.sleep(5 * time.Second)
-				n.requireEmpty("t", 0)
+				c.Sleep(2 * enginetest.TrioStep)
+				require.NoError(t, n.Ack(d))
+				c.Sleep(5 * time.Second)
+				n.RequireEmpty("t", 0)
 
-				c.onPropose, n.cut = nil, false
-				c.sleep(6 * time.Second)
-				c.elect(1)
-				require.Empty(t, c.drain("t"), name)
+				c.OnPropose, n.Cut = nil, false
+				c.Sleep(6 * time.Second)
+				c.Elect(1)
+				require.Empty(t, drain(c, "t"), name)
 			})
 		}
 	}
@@ -356,69 +357,69 @@ func TestAckSurvivesALateProposal(t *testing.T) {
 
 // A partition may begin its tenure on arrival, while Lead is still at work on the others.
 func TestLeadKeepsATenureThatHasBegun(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		n := c.leader
-		n.cut = true
-		n.produce("t", "a")
-		n.call(func(e *core) { require.NoError(t, e.Replica(1).Lead(peerTerm{n, 1})) })
-		n.produce("t", "b")
-		n.cut = false
-		require.Equal(t, []string{"a", "b"}, c.drain("t"))
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		n := c.Leader
+		n.Cut = true
+		n.Produce("t", "a")
+		n.Call(func(e *engine.Core) { require.NoError(t, e.Replica(1).Lead(n.Term(1))) })
+		n.Produce("t", "b")
+		n.Cut = false
+		require.Equal(t, []string{"a", "b"}, drain(c, "t"))
 	})
 }
 
 // A partition arrives after Lead has checked the others, and cannot be opened.
 func TestFailedLeadServesNothing(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		n := c.nodes[1]
-		n.cut = true
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		n := c.Nodes[1]
+		n.Cut = true
 		late := engine.TopicSpec{Name: "late", Partitions: metastore.Groups}
 		late.Replicas = 3
-		c.leader.topic(late)
-		n.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: func(path string) bool {
+		c.Leader.CreateTopic(late)
+		n.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: func(path string) bool {
 			return strings.Contains(path, "late/") && strings.HasSuffix(path, topicdir.UsedSuffix)
 		}})
-		n.start(func(*core) { n.holdOpenMu(5 * time.Second) })
-		c.sleep(trioStep)
-		led := n.start(func(e *core) {
-			require.ErrorIs(t, e.Replica(1).Lead(peerTerm{n, 1}), syscall.EIO)
+		n.Start(func(*engine.Core) { holdOpenMu(n.Lab, 5*time.Second) })
+		c.Sleep(enginetest.TrioStep)
+		led := n.Start(func(e *engine.Core) {
+			require.ErrorIs(t, e.Replica(1).Lead(n.Term(1)), syscall.EIO)
 		})
-		c.sleep(trioStep)
-		n.call(func(*core) { n.store.Publish(c.meta) })
+		c.Sleep(enginetest.TrioStep)
+		n.Call(func(*engine.Core) { n.Store.Publish(c.Meta) })
 		led()
-		n.refuses("t")
+		refuses(n, "t")
 	})
 }
 
 // The leader's ledger reads the runs that it has proposed, so their chunks must not rewrite them.
 func TestLeaderLeavesItsOwnRunsAlone(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		n := c.leader
-		n.send(delayedMessages(10, time.Hour)...)
-		x := n.partition().Replica().Entry(entry.Run, 0)
-		x.ID, x.Body = c.agree("t").ledger.Runs[0].ID, []byte("a chunk")
-		n.call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		n := c.Leader
+		send(n, delayedMessages(10, time.Hour)...)
+		x := firstPartition(n.Lab).Replica().Entry(entry.Run, 0)
+		x.ID, x.Body = agree(c, "t").ledger.Runs[0].ID, []byte("a chunk")
+		n.Call(func(e *engine.Core) {
 			require.NoError(t, e.Replica(1).Apply([][]byte{x.Encode(0)}, 0, routing.UnknownClock))
 		})
-		n.files("t") // it reads the runs
+		files(n, "t") // it reads the runs
 	})
 }
 
 func TestHandoverShipsTheLastCursors(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		id := c.leader.partition().Address().Incarnation
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		id := firstPartition(c.Leader.Lab).Address().Incarnation
 		last := topicdir.Cursors{Incarnation: id, Cursors: []topicdir.Cursor{{Child: "c"}}}
-		c.leader.call(func(e *core) {
+		c.Leader.Call(func(e *engine.Core) {
 			e.WatchHandovers(func(dispatch.Address, uint64, env.Instant) (topicdir.Cursors, bool) {
 				return last, true
 			})
 			e.Replica(1).PrepareHandover()
 		})
-		found, err := topicdir.ReadCursors(c.elect(1).partitionDir())
+		found, err := topicdir.ReadCursors(c.Elect(1).PartitionDir())
 		require.NoError(t, err)
 		require.Equal(t, last, found)
 	})
@@ -426,44 +427,44 @@ func TestHandoverShipsTheLastCursors(t *testing.T) {
 
 // A node that has lost its seat must not go on using a directory that is about to be removed.
 func TestUnseatedReplicaIsReleased(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		s := &moveSource{peer: c.nodes[2]}
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		s := &enginetest.MoveSource{Peer: c.Nodes[2]}
 		spare := metastore.Member{ID: "n3", Volume: "n3", Level: metastore.Level}
-		s.decide(metastore.PutMember(spare))
-		s.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRename})
-		s.decide(c.meta.Group(1).Replace(s.name, "n3"))
-		s.decide(c.meta.Group(1).Converged())
-		s.call(func(e *core) {
-			_, err := e.Replica(1).Serve(s.partition().Replica().Entry(entry.AskState, 0).Encode(0))
+		s.Decide(metastore.PutMember(spare))
+		s.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRename})
+		s.Decide(c.Meta.Group(1).Replace(s.Name, "n3"))
+		s.Decide(c.Meta.Group(1).Converged())
+		s.Call(func(e *engine.Core) {
+			_, err := e.Replica(1).Serve(firstPartition(s.Lab).Replica().Entry(entry.AskState, 0).Encode(0))
 			require.ErrorIs(t, err, routing.ErrNotReady)
-			at := metastore.PartitionEpoch{Topic: "t", Incarnation: s.partition().Address().Incarnation}
+			at := metastore.PartitionEpoch{Topic: "t", Incarnation: firstPartition(s.Lab).Address().Incarnation}
 			require.ErrorIs(t, e.InTopic(at, func(vfs.Dir) error { return nil }), engine.ErrNotPlaced)
 			require.NoError(t, errors.Join(e.Replica(1).Sync(), e.Replica(1).SetAside()))
 		})
-		require.Zero(t, s.repairs)
+		require.Zero(t, s.Repairs)
 	})
 }
 
 // A replica whose disk has no byte left refuses new records, and applies those that are committed.
 func TestFullReplicaAppliesWhatIsCommitted(t *testing.T) {
-	inTrio(t, engine.Options{SegmentBytes: 8192, WALSegmentBytes: 8192}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		n := c.nodes[1]
-		n.cut = true
-		n.m.CrashProcess()
-		n.m.Disk().SetCapacity(16 * mib)
-		n.up()
-		n.call(func(e *core) { e.Replica(1) })
-		c.leader.produce("t", "a")
-		c.sleep(2 * time.Second) // for the reserve to grow
-		n.fill()
-		c.sleep(2 * time.Second)
-		n.call(func(e *core) {
-			require.ErrorIs(t, e.Replica(1).Sequence(c.log[0].Entry), engine.ErrDiskFull)
-			require.NoError(t, n.catchUp())
+	enginetest.RunTrio(t, engine.Options{SegmentBytes: 8192, WALSegmentBytes: 8192}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		n := c.Nodes[1]
+		n.Cut = true
+		n.Machine.CrashProcess()
+		n.Machine.Disk().SetCapacity(16 * enginetest.MiB)
+		n.Up()
+		n.Call(func(e *engine.Core) { e.Replica(1) })
+		c.Leader.Produce("t", "a")
+		c.Sleep(2 * time.Second) // for the reserve to grow
+		n.FillDisk()
+		c.Sleep(2 * time.Second)
+		n.Call(func(e *engine.Core) {
+			require.ErrorIs(t, e.Replica(1).Sequence(c.Log[0].Entry), engine.ErrDiskFull)
+			require.NoError(t, n.CatchUp())
 			require.NoError(t, e.Replica(1).Sync())
 		})
 	})
@@ -471,33 +472,33 @@ func TestFullReplicaAppliesWhatIsCommitted(t *testing.T) {
 
 // A task may still have a replica that a purge has retired, or whose directory has left the node.
 func TestFormerReplicaTouchesNothing(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		n := c.leader
-		retired := n.partition().Replica()
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		n := c.Leader
+		retired := firstPartition(n.Lab).Replica()
 		led := retired.Tenure().Load()
-		n.purge("t")
-		n.produce("t", "a")
-		n.mustConsume("t")
-		n.call(func(*core) {
+		n.PurgeTopic("t")
+		n.Produce("t", "a")
+		n.MustConsume("t")
+		n.Call(func(*engine.Core) {
 			_, changed := retired.TakeChanges(led, partition.FullBatch)
 			require.False(t, changed, "it ships its successor's acks")
-			released := n.partition().Replica()
+			released := firstPartition(n.Lab).Replica()
 			released.Release()
 			for _, r := range []*partition.Replica{retired, released} {
 				require.ErrorIs(t, r.Check(fs.ErrNotExist), routing.ErrReplicaDamaged)
-				require.Zero(t, n.repairs)
+				require.Zero(t, n.Repairs)
 			}
 		})
 	})
 }
 
 func TestEntryOfAnotherGroupIsRefused(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.topic(engine.TopicSpec{Name: "plain"})
-		c.leader.call(func(e *core) {
-			x := c.leader.partition().Replica().Entry(entry.Oldest, 0)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.CreateTopic(engine.TopicSpec{Name: "plain"})
+		c.Leader.Call(func(e *engine.Core) {
+			x := firstPartition(c.Leader.Lab).Replica().Entry(entry.Oldest, 0)
 			plain, _ := e.Metastore().Get("plain")
 			for _, x.At = range []dispatch.Address{x.At, {Topic: "plain", Incarnation: plain.ID}} {
 				err := e.Replica(2).Apply([][]byte{x.Encode(0)}, 0, routing.UnknownClock)
@@ -537,31 +538,31 @@ func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
 		"not the founder": {entry: unknown, founder: true, other: true, want: routing.ErrNotReady},
 		"no quorum":       {entry: unknown, founder: true, metaErr: engine.ErrClosed, want: routing.ErrNotReady},
 	} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t"})
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t"})
 			if test.used {
-				c.leader.produce("t", "a")
+				c.Leader.Produce("t", "a")
 			}
-			n := c.nodes[1]
+			n := c.Nodes[1]
 			if test.founder {
 				ids := slices.Repeat([]uint64{1}, metastore.Groups)
-				report, err := metastore.ReportSeats(n.name, ids)(c.meta)
+				report, err := metastore.ReportSeats(n.Name, ids)(c.Meta)
 				require.NoError(t, err)
-				c.meta, err = c.meta.Apply(report)
+				c.Meta, err = c.Meta.Apply(report)
 				require.NoError(t, err)
-				c.meta, err = c.meta.Apply(c.meta.Group(1).Refound(n.name))
+				c.Meta, err = c.Meta.Apply(c.Meta.Group(1).Refound(n.Name))
 				require.NoError(t, err)
 			}
 			if test.converged {
-				(&moveSource{peer: n}).decide(c.meta.Group(1).Converged())
+				(&enginetest.MoveSource{Peer: n}).Decide(c.Meta.Group(1).Converged())
 			}
 			if test.other {
-				n = c.nodes[2]
+				n = c.Nodes[2]
 			}
-			c.sleep(time.Second)
-			n.cut, c.metaErr = true, test.metaErr
-			n.call(func(e *core) {
-				b := test.entry(n.partition().Replica().Entry(entry.Oldest, 0))
+			c.Sleep(time.Second)
+			n.Cut, c.MetaErr = true, test.metaErr
+			n.Call(func(e *engine.Core) {
+				b := test.entry(firstPartition(n.Lab).Replica().Entry(entry.Oldest, 0))
 				err := e.Replica(1).Apply([][]byte{b}, 0, routing.UnknownClock)
 				require.ErrorIs(t, err, test.want, name)
 			})
@@ -570,39 +571,39 @@ func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
 }
 
 func TestReplicaWaitsForItsMetastoreAndSkipsPurgedEntries(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.nodes[1].staleMeta, c.nodes[2].cut = true, true
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "purged")
-		c.leader.call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.Nodes[1].StaleMeta, c.Nodes[2].Cut = true, true
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "purged")
+		c.Leader.Call(func(e *engine.Core) {
 			_, err := e.PurgeTopic("t")
 			require.NoError(t, err)
 		})
-		c.leader.produce("t", "kept")
-		c.sleep(2 * time.Second)
-		c.nodes[1].staleMeta, c.nodes[2].cut = false, false
-		require.Len(t, c.agree("t").records, 1)
-		c.elect(1)
-		require.Equal(t, []string{"kept"}, c.drain("t"))
+		c.Leader.Produce("t", "kept")
+		c.Sleep(2 * time.Second)
+		c.Nodes[1].StaleMeta, c.Nodes[2].Cut = false, false
+		require.Len(t, agree(c, "t").records, 1)
+		c.Elect(1)
+		require.Equal(t, []string{"kept"}, drain(c, "t"))
 	})
 }
 
 func TestIdleReplicasKeepTheirState(t *testing.T) {
-	inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
+	enginetest.RunTrio(t, engine.Options{IdleAfter: time.Second}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
 		for round := range 3 {
-			c.leader.produce("t", numberedPayloads(round, round+1)...)
-			require.Equal(t, numberedPayloads(round, round+1), c.drain("t"))
-			c.sleep(5 * time.Second)
-			for _, n := range c.nodes {
-				n.call(func(e *core) {
+			c.Leader.Produce("t", numberedPayloads(round, round+1)...)
+			require.Equal(t, numberedPayloads(round, round+1), drain(c, "t"))
+			c.Sleep(5 * time.Second)
+			for _, n := range c.Nodes {
+				n.Call(func(e *engine.Core) {
 					v, err := e.Describe("t")
 					require.NoError(t, err)
-					require.False(t, v.Partitions[0].Open, n.name)
+					require.False(t, v.Partitions[0].Open, n.Name)
 				})
 			}
 		}
-		c.agree("t")
+		agree(c, "t")
 	})
 }
 
@@ -616,21 +617,21 @@ func TestFollowersRemoveWhatTheLeaderHas(t *testing.T) {
 			if !spec.DeleteAcked {
 				testsize.Require(t, testsize.Long) // it simulates an hour
 			}
-			inTrio(t, engine.Options{}, func(c *trio) {
-				c.topic(spec)
-				c.leader.produce("t", "a", "b")
+			enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+				c.CreateTopic(spec)
+				c.Leader.Produce("t", "a", "b")
 				if spec.DeleteAcked {
-					c.drain("t")
-					c.sleep(20 * time.Second)
+					drain(c, "t")
+					c.Sleep(20 * time.Second)
 				} else {
-					c.sleep(time.Hour + 10*time.Minute)
+					c.Sleep(time.Hour + 10*time.Minute)
 				}
-				for _, n := range c.nodes {
-					require.EqualValues(t, 2, n.files("t").oldest, n.name)
+				for _, n := range c.Nodes {
+					require.EqualValues(t, 2, files(n, "t").oldest, n.Name)
 				}
-				c.elect(2).produce("t", "c")
-				require.Equal(t, []string{"c"}, c.drain("t"))
-				require.EqualValues(t, 3, c.agree("t").end)
+				c.Elect(2).Produce("t", "c")
+				require.Equal(t, []string{"c"}, drain(c, "t"))
+				require.EqualValues(t, 3, agree(c, "t").end)
 			})
 		})
 	}
@@ -640,15 +641,15 @@ func TestFollowersRemoveWhatTheLeaderHas(t *testing.T) {
 func TestEveryReplicaExpiresATrickle(t *testing.T) {
 	testsize.Require(t, testsize.Long) // it simulates hours
 	const perHour = 6
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Retention: time.Hour})
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Retention: time.Hour})
 		for sent := 1; sent <= 3*perHour; sent++ {
-			c.leader.produce("t", "m")
-			c.sleep(time.Hour / perHour)
-			for _, n := range c.nodes {
-				kept := len(n.files("t").records)
-				require.GreaterOrEqual(t, kept, min(sent, perHour-1), n.name)
-				require.LessOrEqual(t, kept, 2*perHour, n.name)
+			c.Leader.Produce("t", "m")
+			c.Sleep(time.Hour / perHour)
+			for _, n := range c.Nodes {
+				kept := len(files(n, "t").records)
+				require.GreaterOrEqual(t, kept, min(sent, perHour-1), n.Name)
+				require.LessOrEqual(t, kept, 2*perHour, n.Name)
 			}
 		}
 	})
@@ -656,59 +657,59 @@ func TestEveryReplicaExpiresATrickle(t *testing.T) {
 
 // RET-05: a fill, or a follower that catches up, commits the records of many periods at once.
 func TestReplicaStartsASegmentWithEachPeriod(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Retention: time.Hour})
-		n := c.nodes[1]
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Retention: time.Hour})
+		n := c.Nodes[1]
 		var records []segment.Record
 		for _, hour := range []int64{1, 1, 2, 2, 3} {
 			records = append(records, segment.Record{CommittedMs: hour * time.Hour.Milliseconds()})
 		}
-		r := n.partition().Replica()
+		r := firstPartition(n.Lab).Replica()
 		apply := func(b []byte) {
-			n.call(func(e *core) { require.NoError(t, e.Replica(1).Apply([][]byte{b}, 0, routing.UnknownClock)) })
+			n.Call(func(e *engine.Core) { require.NoError(t, e.Replica(1).Apply([][]byte{b}, 0, routing.UnknownClock)) })
 		}
 		for _, end := range []int{3, 5, 5} { // entries may be applied again
 			apply(r.Entry(entry.Records, 0).EncodeRecords(records[:end]))
 		}
 		for oldest, want := range []int64{0, 0, 2, 2, 4} {
 			apply(r.Entry(entry.Oldest, int64(oldest)).Encode(0))
-			require.Equal(t, want, n.files("t").oldest)
+			require.Equal(t, want, files(n, "t").oldest)
 		}
 	})
 }
 
 // RET-05: only a leader runs the reclaimer, so the next term must complete its failed removal.
 func TestFormerLeaderCompletesItsRemoval(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		n := c.leader
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		n := c.Leader
 		hasOldSegment := func() (found bool) {
-			walk(n.m.Disk(), func(name string, _ int64) {
+			enginetest.Walk(n.Machine.Disk(), func(name string, _ int64) {
 				found = found || strings.HasSuffix(name, "/00000000000000000000.log")
 			})
 			return found
 		}
-		c.topic(engine.TopicSpec{Name: "t", DeleteAcked: true})
-		n.produce("t", "a", "b")
-		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: named(".log")})
-		c.drain("t")
-		c.await("a follower removes it", func() bool { return c.nodes[2].files("t").oldest == 2 })
+		c.CreateTopic(engine.TopicSpec{Name: "t", DeleteAcked: true})
+		n.Produce("t", "a", "b")
+		n.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: enginetest.HasSuffix(".log")})
+		drain(c, "t")
+		c.Await("a follower removes it", func() bool { return files(c.Nodes[2], "t").oldest == 2 })
 		require.True(t, hasOldSegment())
 
-		n.m.ClearFaults()
-		c.elect(2)
-		c.await("the segment goes", func() bool { return !hasOldSegment() })
+		n.Machine.ClearFaults()
+		c.Elect(2)
+		c.Await("the segment goes", func() bool { return !hasOldSegment() })
 	})
 }
 
 // RET-05: on two followers, such a file would otherwise stop all the topics of the group.
 func TestUndeletableSegmentHoldsUpNoEntry(t *testing.T) {
-	inTrio(t, engine.Options{IdleAfter: partition.ReclaimBackoff / 2}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", DeleteAcked: true})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		n, calls := c.nodes[1], 0
+	enginetest.RunTrio(t, engine.Options{IdleAfter: partition.ReclaimBackoff / 2}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", DeleteAcked: true})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		n, calls := c.Nodes[1], 0
 		old := topicdir.PartitionPath(engine.Key{Topic: "t"}) + "/" + segment.File{}.Name()
-		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: func(path string) bool {
+		n.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: func(path string) bool {
 			if strings.HasSuffix(path, old) {
 				calls++
 			}
@@ -716,50 +717,50 @@ func TestUndeletableSegmentHoldsUpNoEntry(t *testing.T) {
 		}, Op: sim.OpRemove})
 		probeFor := func(d time.Duration) {
 			for range d / time.Second {
-				c.sleep(time.Second)
-				n.call(func(e *core) { require.NoError(t, e.Replica(1).Probe()) })
+				c.Sleep(time.Second)
+				n.Call(func(e *engine.Core) { require.NoError(t, e.Replica(1).Probe()) })
 			}
 		}
-		c.drain("t")
-		c.await("the removal fails", func() bool { return n.partition().Replica().RemoveAt().Load() != 0 })
-		c.leader.produce("t", "b")
+		drain(c, "t")
+		c.Await("the removal fails", func() bool { return firstPartition(n.Lab).Replica().RemoveAt().Load() != 0 })
+		c.Leader.Produce("t", "b")
 		calls = 0
 		probeFor(3 * partition.ReclaimBackoff)
-		require.Len(t, n.files("t").records, 1)
+		require.Len(t, files(n, "t").records, 1)
 		require.InDelta(t, 3, calls, 1, "retries")
 
-		n.m.ClearFaults()
+		n.Machine.ClearFaults()
 		probeFor(partition.ReclaimBackoff)
-		n.call(func(e *core) {
+		n.Call(func(e *engine.Core) {
 			_, err := e.Root().Stat(old)
 			require.ErrorIs(t, err, fs.ErrNotExist)
 		})
-		require.Zero(t, n.partition().Replica().RemoveAt().Load(), "it goes on trying")
+		require.Zero(t, firstPartition(n.Lab).Replica().RemoveAt().Load(), "it goes on trying")
 	})
 }
 
 // A refound reuses the offsets beyond the founder's end, which Trim may have been told to remove.
 func TestFailedTrimRemovesNoLaterRecord(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "old")
-		c.agree("t")
-		n := c.nodes[1]
-		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: named(".log")})
-		require.NoError(t, n.trimBelow(10))
-		n.m.ClearFaults()
-		c.leader.produce("t", "new")
-		c.sleep(partition.ReclaimBackoff)
-		n.call(func(e *core) { require.NoError(t, e.Replica(1).Probe()) })
-		require.EqualValues(t, 1, n.files("t").oldest)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "old")
+		agree(c, "t")
+		n := c.Nodes[1]
+		n.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: enginetest.HasSuffix(".log")})
+		require.NoError(t, trimBelow(n, 10))
+		n.Machine.ClearFaults()
+		c.Leader.Produce("t", "new")
+		c.Sleep(partition.ReclaimBackoff)
+		n.Call(func(e *engine.Core) { require.NoError(t, e.Replica(1).Probe()) })
+		require.EqualValues(t, 1, files(n, "t").oldest)
 	})
 }
 
 // trimBelow trims t as if the source had removed the records below oldest.
-func (n *peer) trimBelow(oldest int64) (err error) {
-	n.call(func(e *core) {
+func trimBelow(n *enginetest.Peer, oldest int64) (err error) {
+	n.Call(func(e *engine.Core) {
 		err = e.Replica(1).Trim(func([]byte) ([]byte, error) {
-			b := n.partition().Replica().Entry(entry.Oldest, oldest).Encode(0)
+			b := firstPartition(n.Lab).Replica().Entry(entry.Oldest, oldest).Encode(0)
 			return append(binary.AppendUvarint(nil, uint64(len(b))), b...), nil
 		})
 	})
@@ -767,27 +768,27 @@ func (n *peer) trimBelow(oldest int64) (err error) {
 }
 
 // withIdleFollower runs a script on a follower that has one record, and hears nothing more.
-func withIdleFollower(t *testing.T, script func(n *peer, r *partition.Replica)) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "old")
-		c.agree("t")
-		n := c.nodes[1]
-		n.cut = true
-		script(n, n.partition().Replica())
+func withIdleFollower(t *testing.T, script func(n *enginetest.Peer, r *partition.Replica)) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "old")
+		agree(c, "t")
+		n := c.Nodes[1]
+		n.Cut = true
+		script(n, firstPartition(n.Lab).Replica())
 	})
 }
 
 // A fill ends the retries of a removal. A log that does not open only postpones them.
 func TestRemovalIsRetriedAfterAChange(t *testing.T) {
 	for _, change := range []string{"forgotten", "filling", "unreadable"} {
-		withIdleFollower(t, func(n *peer, r *partition.Replica) {
-			n.m.SetFaults(sim.FaultPlan{
-				MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: named(".log"),
+		withIdleFollower(t, func(n *enginetest.Peer, r *partition.Replica) {
+			n.Machine.SetFaults(sim.FaultPlan{
+				MetaEIO: 1e6, NoEffect: true, Op: sim.OpRemove, Only: enginetest.HasSuffix(".log"),
 			})
-			require.NoError(t, n.trimBelow(1))
-			n.m.ClearFaults()
-			n.call(func(*core) {
+			require.NoError(t, trimBelow(n, 1))
+			n.Machine.ClearFaults()
+			n.Call(func(*engine.Core) {
 				require.NoError(t, r.Locked(func() error {
 					switch change {
 					case "forgotten":
@@ -796,17 +797,17 @@ func TestRemovalIsRetriedAfterAChange(t *testing.T) {
 						return r.ReplaceExpired(0)
 					case "unreadable":
 						r.P().DropLog(r.P().Log())
-						n.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(".log")})
+						n.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: enginetest.HasSuffix(".log")})
 					}
 					return nil
 				}))
 			})
-			n.sleep(partition.ReclaimBackoff)
-			n.call(func(e *core) {
+			n.Sleep(partition.ReclaimBackoff)
+			n.Call(func(e *engine.Core) {
 				_ = e.Replica(1).Probe()
 				at := env.Instant(r.RemoveAt().Load())
 				if change == "unreadable" {
-					require.Greater(t, at, envOf(e).Now())
+					require.Greater(t, at, e.Env().Now())
 				} else {
 					require.Zero(t, at, change)
 				}
@@ -817,9 +818,9 @@ func TestRemovalIsRetriedAfterAChange(t *testing.T) {
 
 // Unlike a file that cannot be deleted, a poisoned log or a lost directory fails the removal.
 func TestRemovalReportsABrokenLog(t *testing.T) {
-	withIdleFollower(t, func(n *peer, r *partition.Replica) {
-		n.m.AimFault(sim.FailEIO, sim.OpSync, named(".log"))
-		n.call(func(*core) {
+	withIdleFollower(t, func(n *enginetest.Peer, r *partition.Replica) {
+		n.Machine.AimFault(sim.FailEIO, sim.OpSync, enginetest.HasSuffix(".log"))
+		n.Call(func(*engine.Core) {
 			require.Error(t, r.Locked(func() error {
 				log, err := r.OpenLog()
 				require.NoError(t, err)
@@ -827,22 +828,22 @@ func TestRemovalReportsABrokenLog(t *testing.T) {
 				return errors.Join(err, log.Flush())
 			}))
 		})
-		require.ErrorIs(t, n.trimBelow(1), syscall.EIO)
+		require.ErrorIs(t, trimBelow(n, 1), syscall.EIO)
 		require.False(t, r.P().View().Open, "the next use must recover the log")
 	})
-	withIdleFollower(t, func(n *peer, r *partition.Replica) {
-		n.tamper(r.P().Path(), vfs.RemoveAll)
-		require.ErrorIs(t, n.trimBelow(1), routing.ErrReplicaDamaged)
+	withIdleFollower(t, func(n *enginetest.Peer, r *partition.Replica) {
+		n.Tamper(r.P().Path(), vfs.RemoveAll)
+		require.ErrorIs(t, trimBelow(n, 1), routing.ErrReplicaDamaged)
 	})
 }
 
 // RTY-05: a delay restarts by the longest lag of replication, not by the sum of all so far.
 func TestReplicationLagsDoNotAddUp(t *testing.T) {
-	withIdleFollower(t, func(n *peer, r *partition.Replica) {
-		n.call(func(e *core) {
+	withIdleFollower(t, func(n *enginetest.Peer, r *partition.Replica) {
+		n.Call(func(e *engine.Core) {
 			const lagMs = 5000
 			delayed := segment.Record{
-				CommittedMs: envOf(e).Wall().UnixMilli() - lagMs,
+				CommittedMs: e.Env().Wall().UnixMilli() - lagMs,
 				Fields:      (&segment.Attributes{DelayMs: 1}).Append(nil),
 			}
 			for range 10 {
@@ -855,102 +856,102 @@ func TestReplicationLagsDoNotAddUp(t *testing.T) {
 
 // RTY-05: only a delayed record has a delay to restart. The lag of another would make all late.
 func TestPlainRecordRestartsNoDelay(t *testing.T) {
-	withIdleFollower(t, func(n *peer, r *partition.Replica) {
+	withIdleFollower(t, func(n *enginetest.Peer, r *partition.Replica) {
 		before := r.P().View().Shift
-		n.call(func(*core) { r.RestartDelays([]segment.Record{{CommittedMs: 1}}) })
+		n.Call(func(*engine.Core) { r.RestartDelays([]segment.Record{{CommittedMs: 1}}) })
 		require.Equal(t, before, r.P().View().Shift)
 	})
 }
 
 func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		n := c.nodes[2]
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		n := c.Nodes[2]
 		trim := func() {
-			n.call(func(*core) {
-				require.NoError(t, n.groups(func(group int, r routing.Replica) error {
+			n.Call(func(*engine.Core) {
+				require.NoError(t, n.EachGroup(func(group int, r routing.Replica) error {
 					return r.Trim(func(request []byte) (reply []byte, err error) {
-						n.on(c.leader, func() { reply, err = c.leader.engine.Replica(group).Serve(request) })
+						n.On(c.Leader, func() { reply, err = c.Leader.Engine.Replica(group).Serve(request) })
 						return reply, err
 					})
 				}))
 			})
 		}
-		c.topic(engine.TopicSpec{Name: "t", DeleteAcked: true})
-		c.leader.produce("t", "a", "b")
-		c.agree("t")
-		n.cut = true
+		c.CreateTopic(engine.TopicSpec{Name: "t", DeleteAcked: true})
+		c.Leader.Produce("t", "a", "b")
+		agree(c, "t")
+		n.Cut = true
 		trim()
-		require.Len(t, n.files("t").records, 2)
+		require.Len(t, files(n, "t").records, 2)
 
-		c.leader.produce("t", "c") // so that the source's oldest offset passes the end of the log
-		c.drain("t")
-		c.sleep(20 * time.Second)
-		c.leader.produce("t", "d")
+		c.Leader.Produce("t", "c") // so that the source's oldest offset passes the end of the log
+		drain(c, "t")
+		c.Sleep(20 * time.Second)
+		c.Leader.Produce("t", "d")
 		trim()
-		require.Empty(t, n.files("t").records)
+		require.Empty(t, files(n, "t").records)
 
-		n.cut = false
-		c.agree("t")
-		c.elect(2)
-		require.Equal(t, []string{"d"}, c.drain("t"))
+		n.Cut = false
+		agree(c, "t")
+		c.Elect(2)
+		require.Equal(t, []string{"d"}, drain(c, "t"))
 	})
 }
 
 // The source reclaims, spills and takes messages between any two requests of the fill.
 func TestFillWhileTheSourceChanges(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it copies megabytes
-	inTrio(t, engine.Options{SegmentBytes: 64 << 10, LedgerEntries: 1}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "big", DeleteAcked: true})
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		c.topic(engine.TopicSpec{Name: "purged"})
-		source, n := c.leader, c.nodes[2]
-		source.produce("purged", "old")
+	enginetest.RunTrio(t, engine.Options{SegmentBytes: 64 << 10, LedgerEntries: 1}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "big", DeleteAcked: true})
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		c.CreateTopic(engine.TopicSpec{Name: "purged"})
+		source, n := c.Leader, c.Nodes[2]
+		source.Produce("purged", "old")
 		for range 8 {
-			source.produce("big", string(bytes.Repeat([]byte("x"), 600<<10)))
+			source.Produce("big", string(bytes.Repeat([]byte("x"), 600<<10)))
 		}
 		for range 10 {
-			source.send(delayedMessages(1000, time.Hour)...)
+			send(source, delayedMessages(1000, time.Hour)...)
 		}
-		c.sleep(10 * time.Second) // until the runs are merged
-		c.compact()
-		require.NotEmpty(t, source.files("t").ledger.Runs)
+		c.Sleep(10 * time.Second) // until the runs are merged
+		compact(c)
+		require.NotEmpty(t, files(source, "t").ledger.Runs)
 
 		fetches, served := 0, 0
-		n.onFetch = func() {
+		n.OnFetch = func() {
 			for fetches++; served < min(fetches, 20); {
-				envOf(n.engine).Sleep(trioStep)
+				n.Engine.Env().Sleep(enginetest.TrioStep)
 			}
 		}
-		n.wipe()
+		wipe(n)
 		sent := 10_000
 		for ; served < 20; served++ {
-			c.await("the next request", func() bool { return fetches > served })
+			c.Await("the next request", func() bool { return fetches > served })
 			switch served {
 			case 3: // one response with records has arrived
-				require.Len(t, c.drain("big"), 8)
-				c.sleep(20 * time.Second)
-				require.EqualValues(t, 8, source.files("big").oldest)
-				source.produce("big", "after")
+				require.Len(t, drain(c, "big"), 8)
+				c.Sleep(20 * time.Second)
+				require.EqualValues(t, 8, files(source, "big").oldest)
+				source.Produce("big", "after")
 			case 9:
-				source.call(func(e *core) {
+				source.Call(func(e *engine.Core) {
 					_, err := e.PurgeTopic("purged")
 					require.NoError(t, err)
 				})
-				source.produce("purged", "new")
+				source.Produce("purged", "new")
 			default:
-				source.send(delayedMessages(1000, time.Hour)...)
+				send(source, delayedMessages(1000, time.Hour)...)
 				sent += 1000
 			}
-			c.sleep(300 * time.Millisecond)
+			c.Sleep(300 * time.Millisecond)
 		}
-		c.agree("big")
-		c.agree("purged")
-		require.NotEmpty(t, c.agree("t").ledger.Runs)
+		agree(c, "big")
+		agree(c, "purged")
+		require.NotEmpty(t, agree(c, "t").ledger.Runs)
 
-		c.elect(2)
-		require.Equal(t, []string{"after"}, c.drain("big"))
-		require.Equal(t, []string{"new"}, c.drain("purged"))
-		n.call(func(e *core) {
+		c.Elect(2)
+		require.Equal(t, []string{"after"}, drain(c, "big"))
+		require.Equal(t, []string{"new"}, drain(c, "purged"))
+		n.Call(func(e *engine.Core) {
 			stats, err := e.Stats("t")
 			require.NoError(t, err)
 			require.EqualValues(t, sent, stats[0].Delayed)
@@ -960,103 +961,103 @@ func TestFillWhileTheSourceChanges(t *testing.T) {
 
 // A founder whose fill was cut short still has entries from before the state that it has copied.
 func TestOldRecordsLeaveAFilledLedgerAlone(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
 		from := 0
 		for i := range 6 {
 			if i == 2 {
-				from = len(c.log) // the ledger has runs by now
+				from = len(c.Log) // the ledger has runs by now
 			}
-			c.leader.send(delayedMessages(1000, time.Hour)...)
-			c.sleep(time.Second)
+			send(c.Leader, delayedMessages(1000, time.Hour)...)
+			c.Sleep(time.Second)
 		}
-		c.sleep(10 * time.Second) // until the runs are merged
-		want := c.agree("t")
+		c.Sleep(10 * time.Second) // until the runs are merged
+		want := agree(c, "t")
 
-		later := c.log[from:]
+		later := c.Log[from:]
 		old := later[slices.IndexFunc(later, func(p routing.Proposal) bool {
 			x, _ := entry.Parse(p.Entry)
 			return x.Kind == entry.Checkpoint
 		})]
-		n := c.nodes[2]
-		n.cut = true
-		n.call(func(e *core) {
+		n := c.Nodes[2]
+		n.Cut = true
+		n.Call(func(e *engine.Core) {
 			r := e.Replica(old.Group)
 			require.ErrorIs(t, r.ApplyRecords([][]byte{nil}, 0, routing.UnknownClock), entry.ErrMalformed)
-			next := n.partition().Replica().Entry(entry.Records, want.end).EncodeRecords(want.records[:1])
+			next := firstPartition(n.Lab).Replica().Entry(entry.Records, want.end).EncodeRecords(want.records[:1])
 			require.NoError(t, r.ApplyRecords([][]byte{old.Entry, next}, 0, routing.UnknownClock))
 			require.NoError(t, r.Sync())
 		})
-		require.Equal(t, want.end+1, n.files("t").end)
-		require.Equal(t, want.ledger.Runs, n.files("t").ledger.Runs)
+		require.Equal(t, want.end+1, files(n, "t").end)
+		require.Equal(t, want.ledger.Runs, files(n, "t").ledger.Runs)
 	})
 }
 
 // A ledger can outgrow any message: in the log, in a replay of its chunks, and in a fill.
 func TestLongJournalIsReplicated(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it leases 300,000 messages
-	inTrio(t, engine.Options{}, func(c *trio) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
 		const messages = 300_000
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true, MaxInFlight: engine.MaxCap, Visibility: time.Hour})
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true, MaxInFlight: engine.MaxCap, Visibility: time.Hour})
 		batch := delayedMessages(1000, 0)
 		for range messages / len(batch) {
-			c.leader.send(batch...)
+			send(c.Leader, batch...)
 		}
 		for leased := 0; leased < messages; { // a leased message is never spilled
-			got, err := c.leader.batch(&private.ConsumeRequest{Wait: time.Second}, 100)
+			got, err := c.Leader.ConsumeBatch(&private.ConsumeRequest{Wait: time.Second}, 100)
 			require.NoError(t, err)
 			leased += len(got)
 		}
-		want := c.agree("t").ledger
+		want := agree(c, "t").ledger
 		require.Equal(t, messages, len(want.Entries))
 
-		long := slices.IndexFunc(c.log, func(p routing.Proposal) bool {
+		long := slices.IndexFunc(c.Log, func(p routing.Proposal) bool {
 			x, _ := entry.Parse(p.Entry)
 			return x.Kind == entry.Checkpoint && len(x.Body) == 0
 		})
 		require.Positive(t, long)
-		n := c.nodes[2]
-		n.onFetch = func() { t.Error("a replay needs no fill") }
+		n := c.Nodes[2]
+		n.OnFetch = func() { t.Error("a replay needs no fill") }
 		for _, from := range []int{long - 1, long} {
-			n.m.CrashProcess() // a power loss would bring the removed chunks back
-			n.synced = from
-			n.up()
-			c.await("the replay", func() bool { return n.synced == len(c.log) })
-			require.Equal(t, want, n.files("t").ledger)
+			n.Machine.CrashProcess() // a power loss would bring the removed chunks back
+			n.Synced = from
+			n.Up()
+			c.Await("the replay", func() bool { return n.Synced == len(c.Log) })
+			require.Equal(t, want, files(n, "t").ledger)
 		}
 
-		n.onFetch = nil
-		c.compact()
-		n.wipe()
-		c.await("the fill", func() bool { return n.synced == len(c.log) })
-		require.Equal(t, want, n.files("t").ledger)
+		n.OnFetch = nil
+		compact(c)
+		wipe(n)
+		c.Await("the fill", func() bool { return n.Synced == len(c.Log) })
+		require.Equal(t, want, files(n, "t").ledger)
 	})
 }
 
 // A receiver never gets a run's earlier chunks from the log, so its source must not forget them.
 func TestFillHasRunsThatArrivedBeforeARestart(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		replicaOf := func(e *core) *partition.Replica {
-			topic, err := hostOf(e).Topic("t")
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		replicaOf := func(e *engine.Core) *partition.Replica {
+			topic, err := e.Shared().Host().Topic("t")
 			require.NoError(t, err)
 			return topic.Partitions()[0].Replica()
 		}
 		const id = 42
-		c.leader.call(func(e *core) {
+		c.Leader.Call(func(e *engine.Core) {
 			r := replicaOf(e)
 			x := r.Entry(entry.Run, 0)
 			x.ID, x.Body = id, []byte("the first chunk")
 			require.NoError(t, r.ProposeAndApply(r.Tenure().Load(), x.Encode(0)))
 		})
-		c.compact()
+		compact(c)
 
-		source := c.nodes[1]
-		source.m.PowerLoss()
+		source := c.Nodes[1]
+		source.Machine.PowerLoss()
 		empty := ledger.Run{ID: id + 1} // its receiver would list it, and have no file
-		source.tamper("topics/t/p00000/"+empty.Name(), replaceBy(nil))
-		source.up()
-		source.call(func(e *core) {
+		source.Tamper("topics/t/p00000/"+empty.Name(), enginetest.ReplaceBy(nil))
+		source.Up()
+		source.Call(func(e *engine.Core) {
 			r := replicaOf(e)
 			reply, err := r.Serve(r.Entry(entry.AskState, 0))
 			require.NoError(t, err)
@@ -1075,43 +1076,43 @@ func TestFillHasRunsThatArrivedBeforeARestart(t *testing.T) {
 
 // A source that took the missing file for damage would need a fill itself.
 func TestFillOmitsARunWhoseFirstChunkFailed(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		c.agree("t")
-		source := c.nodes[1]
-		source.cut = true
-		source.call(func(e *core) {
-			topic, err := hostOf(e).Topic("t")
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		agree(c, "t")
+		source := c.Nodes[1]
+		source.Cut = true
+		source.Call(func(e *engine.Core) {
+			topic, err := e.Shared().Host().Topic("t")
 			require.NoError(t, err)
 			r := topic.Partitions()[0].Replica()
 			x := r.Entry(entry.Run, 0)
 			x.ID, x.Body = 42, []byte("the first chunk")
 			isRun := func(path string) bool { return strings.HasSuffix(path, ".run") }
-			source.m.AimFault(sim.FailEIO, sim.OpCreate, isRun)
+			source.Machine.AimFault(sim.FailEIO, sim.OpCreate, isRun)
 			require.Error(t, r.Locked(func() error { return r.Apply([]entry.Entry{x}, routing.UnknownClock) }))
 
 			_, err = r.Serve(r.Entry(entry.AskState, 0))
 			require.NoError(t, err)
 		})
-		require.Zero(t, source.repairs)
+		require.Zero(t, source.Repairs)
 	})
 }
 
 // A removal that failed may have taken effect (vfs D6). The retry then has nothing left to remove,
 // but must still sync.
 func TestRepeatedSetAsideIsDurable(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "discarded")
-		c.agree("t")
-		n := c.nodes[1]
-		n.cut = true
-		n.call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "discarded")
+		agree(c, "t")
+		n := c.Nodes[1]
+		n.Cut = true
+		n.Call(func(e *engine.Core) {
 			path := topicdir.PartitionPath(engine.Key{Topic: "t"})
 			dir, err := e.Root().OpenDir(path)
 			require.NoError(t, err)
 			defer dir.Close()
-			r := n.partition().Replica()
+			r := firstPartition(n.Lab).Replica()
 			require.NoError(t, r.Locked(func() error { r.Forget(); return nil }))
 			files, err := dir.List()
 			require.NoError(t, err)
@@ -1121,7 +1122,7 @@ func TestRepeatedSetAsideIsDurable(t *testing.T) {
 			require.NoError(t, e.Root().Remove(path+topicdir.UsedSuffix))
 			require.NoError(t, e.Replica(1).SetAside())
 
-			image := n.m.Disk().Clone()
+			image := n.Machine.Disk().Clone()
 			image.PowerLoss(nil)
 			_, _, err = image.Lookup(image.Root(), "data/"+path)
 			require.NoError(t, err)
@@ -1135,80 +1136,80 @@ func TestRepeatedSetAsideIsDurable(t *testing.T) {
 
 // REP-04: the group's log may drop the acks that Sync has covered, even if an earlier Sync failed.
 func TestFailedSaveOfAcksIsRepeated(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "acked", "left")
-		c.agree("t")
-		n := c.nodes[1]
-		n.cut = true
-		before := len(c.log)
-		require.NoError(t, c.leader.ack(c.leader.mustConsume("t")))
-		c.await("the ack is in the log", func() bool { return len(c.log) > before })
-		n.m.AimFault(sim.FailEIO, sim.OpWrite, contains(committer.AheadFile))
-		n.call(func(e *core) {
-			require.ErrorIs(t, errors.Join(n.catchUp(), e.Replica(1).Sync()), syscall.EIO)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "acked", "left")
+		agree(c, "t")
+		n := c.Nodes[1]
+		n.Cut = true
+		before := len(c.Log)
+		require.NoError(t, c.Leader.Ack(c.Leader.MustConsume("t")))
+		c.Await("the ack is in the log", func() bool { return len(c.Log) > before })
+		n.Machine.AimFault(sim.FailEIO, sim.OpWrite, enginetest.Contains(committer.AheadFile))
+		n.Call(func(e *engine.Core) {
+			require.ErrorIs(t, errors.Join(n.CatchUp(), e.Replica(1).Sync()), syscall.EIO)
 			require.NoError(t, e.Replica(1).Sync())
 		})
-		n.cut = false
-		c.agree("t")
+		n.Cut = false
+		agree(c, "t")
 	})
 }
 
 // R5: the group's log may drop what Sync has covered, so the replica must notice if it loses that.
 func TestSyncRecordsTheEndOfAReplica(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		n := c.nodes[1]
-		n.cut = true
-		c.leader.produce("t", "b")
-		n.call(func(e *core) { require.NoError(t, errors.Join(n.catchUp(), e.Replica(1).Sync())) })
-		n.m.PowerLoss()
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		n := c.Nodes[1]
+		n.Cut = true
+		c.Leader.Produce("t", "b")
+		n.Call(func(e *engine.Core) { require.NoError(t, errors.Join(n.CatchUp(), e.Replica(1).Sync())) })
+		n.Machine.PowerLoss()
 		name := segment.File{}.Name()
-		b, err := vfs.ReadFile(n.partitionDir(), name, mib)
+		b, err := vfs.ReadFile(n.PartitionDir(), name, enginetest.MiB)
 		require.NoError(t, err)
 		b = bytes.TrimRight(b, "\x00") // the padding
-		n.tamper("topics/t/p00000/"+name, replaceBy(b[:len(b)-1]))
-		n.up()
-		require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged)
+		n.Tamper("topics/t/p00000/"+name, enginetest.ReplaceBy(b[:len(b)-1]))
+		n.Up()
+		require.ErrorIs(t, verify(n), routing.ErrReplicaDamaged)
 	})
 }
 
 // R7
 func TestSetAsideKeepsEveryRecord(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "precious")
-		c.agree("t")
-		n := c.nodes[1]
-		n.cut = true
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "precious")
+		agree(c, "t")
+		n := c.Nodes[1]
+		n.Cut = true
 		for range 2 { // the second time there is nothing to keep
-			n.call(func(e *core) { require.NoError(t, e.Replica(1).SetAside()) })
+			n.Call(func(e *engine.Core) { require.NoError(t, e.Replica(1).SetAside()) })
 		}
-		n.m.PowerLoss()
-		n.up()
-		n.cut, n.needsFill = false, true
-		c.agree("t")
+		n.Machine.PowerLoss()
+		n.Up()
+		n.Cut, n.NeedsFill = false, true
+		agree(c, "t")
 
-		kept := n.quarantined()
+		kept := quarantined(n)
 		require.Len(t, kept, 1)
 		require.Contains(t, kept[0], "precious")
-		n.call(func(e *core) { require.NoError(t, e.Replica(1).RemoveAside()) })
-		require.Empty(t, n.quarantined())
-		c.agree("t")
+		n.Call(func(e *engine.Core) { require.NoError(t, e.Replica(1).RemoveAside()) })
+		require.Empty(t, quarantined(n))
+		agree(c, "t")
 	})
 }
 
 // quarantined returns the first segments of a node's quarantined copies of the topic t.
-func (n *peer) quarantined() (all []string) {
-	n.call(func(e *core) {
+func quarantined(n *enginetest.Peer) (all []string) {
+	n.Call(func(e *engine.Core) {
 		for path := topicdir.PartitionPath(engine.Key{Topic: "t"}) + ".aside-0"; ; path += "+" {
 			b, err := vfs.ReadFile(e.Root(), path+"/"+segment.File{}.Name(), 1<<20)
 			if errors.Is(err, fs.ErrNotExist) {
 				return
 			}
-			require.NoError(n.t, err)
+			require.NoError(n.T, err)
 			all = append(all, string(b))
 		}
 	})
@@ -1216,48 +1217,48 @@ func (n *peer) quarantined() (all []string) {
 }
 
 // corrupt flips a byte in the first record of a node's copy, and restarts the node.
-func (n *peer) corrupt(topic string) {
-	n.call(func(e *core) {
+func corrupt(n *enginetest.Peer, topic string) {
+	n.Call(func(e *engine.Core) {
 		f, err := e.Root().Open(topicdir.PartitionPath(engine.Key{Topic: topic}) + "/" + segment.File{}.Name())
-		require.NoError(n.t, err)
+		require.NoError(n.T, err)
 		_, err = f.WriteAt([]byte{0xff}, 40)
-		require.NoError(n.t, err)
-		require.NoError(n.t, f.Sync())
+		require.NoError(n.T, err)
+		require.NoError(n.T, f.Sync())
 	})
-	n.m.PowerLoss()
-	n.up()
+	n.Machine.PowerLoss()
+	n.Up()
 }
 
 // Otherwise a recovery could choose the corrupt copy as the founder, and discard the intact ones.
 func TestVerifyFindsCorruptionInASealedSegment(t *testing.T) {
-	inTrio(t, engine.Options{SegmentBytes: 4096}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
+	enginetest.RunTrio(t, engine.Options{SegmentBytes: 4096}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
 		for _, p := range []string{strings.Repeat("a", 4096), "b", "c"} {
-			c.leader.produce("t", p)
-			c.agree("t")
+			c.Leader.Produce("t", p)
+			agree(c, "t")
 		}
-		n := c.nodes[1]
-		require.NoError(t, n.verify())
-		n.cut = true // so that nothing repairs it first
-		n.corrupt("t")
-		require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged)
+		n := c.Nodes[1]
+		require.NoError(t, verify(n))
+		n.Cut = true // so that nothing repairs it first
+		corrupt(n, "t")
+		require.ErrorIs(t, verify(n), routing.ErrReplicaDamaged)
 	})
 }
 
-func (n *peer) verify() (err error) {
-	n.c.await("the replica to be ready", func() bool {
-		n.call(func(e *core) { err = e.Replica(1).Verify() })
+func verify(n *enginetest.Peer) (err error) {
+	n.Trio.Await("the replica to be ready", func() bool {
+		n.Call(func(e *engine.Core) { err = e.Replica(1).Verify() })
 		return !errors.Is(err, routing.ErrNotReady)
 	})
 	return err
 }
 
 // withRuns gives all replicas 1,000 delayed messages, and returns the path of a run that has some.
-func (c *trio) withRuns(delay time.Duration) string {
-	c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-	c.leader.send(delayedMessages(1000, delay)...)
-	c.sleep(5 * time.Second)
-	return topicdir.PartitionPath(engine.Key{Topic: "t"}) + "/" + c.agree("t").ledger.Runs[0].Name()
+func withRuns(c *enginetest.Trio, delay time.Duration) string {
+	c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+	send(c.Leader, delayedMessages(1000, delay)...)
+	c.Sleep(5 * time.Second)
+	return topicdir.PartitionPath(engine.Key{Topic: "t"}) + "/" + agree(c, "t").ledger.Runs[0].Name()
 }
 
 // runHarms spoil the last entry but one of a run, or more.
@@ -1269,77 +1270,77 @@ var runHarms = map[string]func(f vfs.File, size int64) error{
 	},
 }
 
-func (n *peer) harm(path string, harm func(vfs.File, int64) error) {
-	f, err := n.engine.Root().Open(path)
-	require.NoError(n.t, err)
+func harmFile(n *enginetest.Peer, path string, harm func(vfs.File, int64) error) {
+	f, err := n.Engine.Root().Open(path)
+	require.NoError(n.T, err)
 	size, err := f.Size()
-	require.NoError(n.t, errors.Join(err, harm(f, size), f.Sync(), f.Close()))
+	require.NoError(n.T, errors.Join(err, harm(f, size), f.Sync(), f.Close()))
 }
 
 // The source finds its own damage, so that it is filled in turn.
 func TestDamagedRunIsNotCopied(t *testing.T) {
 	for name, harm := range runHarms {
 		t.Run(name, func(t *testing.T) {
-			inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-				run := c.withRuns(time.Minute)
-				source := c.nodes[1]
-				source.cut = true
-				source.call(func(*core) { source.harm(run, harm) })
-				n := c.nodes[2]
-				n.call(func(e *core) {
+			enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+				run := withRuns(c, time.Minute)
+				source := c.Nodes[1]
+				source.Cut = true
+				source.Call(func(*engine.Core) { harmFile(source, run, harm) })
+				n := c.Nodes[2]
+				n.Call(func(e *engine.Core) {
 					err := e.Replica(1).Fill(func(request []byte) (reply []byte, err error) {
-						n.on(source, func() { reply, err = source.engine.Replica(1).Serve(request) })
+						n.On(source, func() { reply, err = source.Engine.Replica(1).Serve(request) })
 						return reply, err
 					})
 					require.ErrorIs(t, err, routing.ErrReplicaDamaged)
 				})
-				require.True(t, source.needsFill)
-				n.files("t") // which reads its runs
+				require.True(t, source.NeedsFill)
+				files(n, "t") // which reads its runs
 			})
 		})
 	}
 }
 
 func TestReadErrorIsNeitherDamageNorData(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-		c.withRuns(time.Hour)
-		n := c.nodes[1]
-		run := n.files("t").ledger.Runs[0]
-		n.cut = true
-		n.call(func(*core) {
-			r := n.partition().Replica()
-			n.failReads(".run")
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+		withRuns(c, time.Hour)
+		n := c.Nodes[1]
+		run := files(n, "t").ledger.Runs[0]
+		n.Cut = true
+		n.Call(func(*engine.Core) {
+			r := firstPartition(n.Lab).Replica()
+			n.FailReads(".run")
 			_, err := r.Serve(entry.Entry{Kind: entry.AskRun, ID: run.ID})
 			require.ErrorIs(t, err, syscall.EIO)
 
 			r.SetState(nil)
-			n.m.AimFault(sim.FailEIO, sim.OpOpen, named(partition.FillMark))
+			n.Machine.AimFault(sim.FailEIO, sim.OpOpen, enginetest.HasSuffix(partition.FillMark))
 			_, err = r.Serve(entry.Entry{Kind: entry.AskRecords})
 			require.ErrorIs(t, err, syscall.EIO)
 		})
-		require.Zero(t, n.repairs)
+		require.Zero(t, n.Repairs)
 	})
 }
 
 // R5: half a copy is no source and no founder. The next fill goes on with it, however much later.
 func TestUnfinishedFillIsKeptButNotUsed(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1, IdleAfter: time.Second}, func(c *trio) {
-		c.withRuns(time.Hour)
-		n := c.nodes[1]
-		n.cut = true
-		n.call(func(*core) { _ = n.partition().Replica().Check(fs.ErrNotExist) })
-		require.ErrorContains(t, n.fillWith(func(request entry.Entry, reply []byte) {
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1, IdleAfter: time.Second}, func(c *enginetest.Trio) {
+		withRuns(c, time.Hour)
+		n := c.Nodes[1]
+		n.Cut = true
+		n.Call(func(*engine.Core) { _ = firstPartition(n.Lab).Replica().Check(fs.ErrNotExist) })
+		require.ErrorContains(t, fillWith(n, func(request entry.Entry, reply []byte) {
 			if request.Kind == entry.AskRun {
 				reply[len(reply)-1] ^= 1
 			}
 		}), "a copied run")
-		require.ErrorContains(t, n.verify(), partition.ErrPartial.Error())
+		require.ErrorContains(t, verify(n), partition.ErrPartial.Error())
 
 		for range 2 { // the first one saves, which counts as a use
-			c.sleep(2 * time.Second)
-			n.call(func(e *core) { require.NoError(t, e.Replica(1).Sync()) })
+			c.Sleep(2 * time.Second)
+			n.Call(func(e *engine.Core) { require.NoError(t, e.Replica(1).Sync()) })
 		}
-		require.NoError(t, n.fillWith(func(request entry.Entry, _ []byte) {
+		require.NoError(t, fillWith(n, func(request entry.Entry, _ []byte) {
 			copies := request.Kind == entry.AskRecords && request.ID != 1 // one is only compared
 			require.False(t, copies)
 		}))
@@ -1348,28 +1349,28 @@ func TestUnfinishedFillIsKeptButNotUsed(t *testing.T) {
 
 // The next fill does not ask for those chunks again.
 func TestCheckpointRemovesNoRunThatAFillHasCopied(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		n, run := c.nodes[1], ledger.Run{ID: 42}
-		n.call(func(*core) {
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		n, run := c.Nodes[1], ledger.Run{ID: 42}
+		n.Call(func(*engine.Core) {
 			chunk := entry.Entry{Kind: entry.Run, ID: run.ID, Body: []byte("four")}
 			source := func(entry.Entry) ([]entry.Entry, error) { return []entry.Entry{chunk}, nil }
-			require.NoError(t, n.partition().Replica().FillChunk(source, entry.Entry{ID: run.ID, Offset: 4}, 0))
+			require.NoError(t, firstPartition(n.Lab).Replica().FillChunk(source, entry.Entry{ID: run.ID, Offset: 4}, 0))
 		})
-		c.leader.produce("t", "a")
-		c.sleep(3 * time.Second)
-		require.Subset(t, n.partitionFiles(), []string{ledger.JournalName, run.Name()})
+		c.Leader.Produce("t", "a")
+		c.Sleep(3 * time.Second)
+		require.Subset(t, n.PartitionFiles(), []string{ledger.JournalName, run.Name()})
 	})
 }
 
 func TestFillLeavesOutADeletedTopic(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		n, source := c.nodes[1], c.leader
-		require.NoError(t, n.fillWith(func(request entry.Entry, _ []byte) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		n, source := c.Nodes[1], c.Leader
+		require.NoError(t, fillWith(n, func(request entry.Entry, _ []byte) {
 			if request.Kind == entry.AskState {
-				n.on(source, func() { require.NoError(t, source.engine.DeleteTopic("t")) })
-				envOf(n.engine).Sleep(time.Second)
+				n.On(source, func() { require.NoError(t, source.Engine.DeleteTopic("t")) })
+				n.Engine.Env().Sleep(time.Second)
 			}
 		}))
 	})
@@ -1377,19 +1378,19 @@ func TestFillLeavesOutADeletedTopic(t *testing.T) {
 
 // A source of an older release does not check what it sends.
 func TestFillChecksTheRunsThatItHasCopied(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-		run, n := c.withRuns(time.Hour), c.nodes[1]
-		n.cut = true
-		n.call(func(e *core) { require.NoError(t, e.Replica(1).SetAside()) })
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+		run, n := withRuns(c, time.Hour), c.Nodes[1]
+		n.Cut = true
+		n.Call(func(e *engine.Core) { require.NoError(t, e.Replica(1).SetAside()) })
 		harmed := false
-		n.onFetch = func() {
-			if _, err := n.engine.Root().Stat(run); err == nil && !harmed {
-				n.harm(run, runHarms["corrupt"])
+		n.OnFetch = func() {
+			if _, err := n.Engine.Root().Stat(run); err == nil && !harmed {
+				harmFile(n, run, runHarms["corrupt"])
 				harmed = true
 			}
 		}
-		n.cut, n.needsFill = false, true
-		c.agree("t")
+		n.Cut, n.NeedsFill = false, true
+		agree(c, "t")
 		require.True(t, harmed)
 	})
 }
@@ -1401,35 +1402,35 @@ func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
 	for _, point := range points {
 		t.Run(point, func(t *testing.T) {
 			// Recovery reads only the newest segment, so a read is the first to find the damage.
-			inTrio(t, engine.Options{SegmentBytes: 4096}, func(c *trio) {
-				c.topic(engine.TopicSpec{Name: "t"})
+			enginetest.RunTrio(t, engine.Options{SegmentBytes: 4096}, func(c *enginetest.Trio) {
+				c.CreateTopic(engine.TopicSpec{Name: "t"})
 				payloads := []string{strings.Repeat("a", 4096), "b", "c"}
 				for _, p := range payloads {
-					c.leader.produce("t", p)
-					c.agree("t")
+					c.Leader.Produce("t", p)
+					agree(c, "t")
 				}
-				n := c.nodes[1]
-				n.corrupt("t")
-				c.elect(1)
-				_, err := n.consume("t", 0)
+				n := c.Nodes[1]
+				corrupt(n, "t")
+				c.Elect(1)
+				_, err := n.Consume("t", 0)
 				require.ErrorIs(t, err, routing.ErrReplicaDamaged)
-				require.True(t, n.needsFill)
+				require.True(t, n.NeedsFill)
 
 				if point != "" {
-					n.m.ArmCrashAt(sim.PowerFailure, point, 1)
-					c.elect(0)
-					c.await("the crash", func() bool { return !n.proc.Alive() })
-					c.term++
-					c.leader = n
-					n.up()
-					c.sleep(time.Second)
-					require.Zero(t, n.leads, "it leads with half a copy")
+					n.Machine.ArmCrashAt(sim.PowerFailure, point, 1)
+					c.Elect(0)
+					c.Await("the crash", func() bool { return !n.Process.Alive() })
+					c.Term++
+					c.Leader = n
+					n.Up()
+					c.Sleep(time.Second)
+					require.Zero(t, n.Leads, "it leads with half a copy")
 				}
-				c.elect(0)
-				c.agree("t")
-				c.elect(1)
-				require.Equal(t, payloads, c.drain("t"))
-				require.Len(t, n.quarantined(), 1, "the corrupt copy is kept, and no partial one")
+				c.Elect(0)
+				agree(c, "t")
+				c.Elect(1)
+				require.Equal(t, payloads, drain(c, "t"))
+				require.Len(t, quarantined(n), 1, "the corrupt copy is kept, and no partial one")
 			})
 		})
 	}
@@ -1437,31 +1438,31 @@ func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
 
 // A follower's records are never read, so it would count as a copy for as long as it follows.
 func TestCorruptionThatRecoveryFindsIsMended(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
 		for _, p := range numberedPayloads(0, 3) {
-			c.leader.produce("t", p)
-			c.agree("t")
+			c.Leader.Produce("t", p)
+			agree(c, "t")
 		}
-		n, filled := c.nodes[1], false
-		n.onFetch = func() { filled = true }
-		n.corrupt("t")
-		c.leader.produce("t", "more")
-		c.await("it is filled", func() bool { return filled })
-		require.Len(t, c.agree("t").records, 4)
+		n, filled := c.Nodes[1], false
+		n.OnFetch = func() { filled = true }
+		corrupt(n, "t")
+		c.Leader.Produce("t", "more")
+		c.Await("it is filled", func() bool { return filled })
+		require.Len(t, agree(c, "t").records, 4)
 	})
 }
 
 // Recovery must not take a corrupt last frame for a torn one, once the group's log has dropped it.
 func TestCorruptLastRecordIsMended(t *testing.T) {
-	inTrio(t, engine.Options{OpenFiles: 15}, func(c *trio) { // too few to write bounds with each commit
-		c.topic(engine.TopicSpec{Name: "t"})
+	enginetest.RunTrio(t, engine.Options{OpenFiles: 15}, func(c *enginetest.Trio) { // too few to write bounds with each commit
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
 		for _, p := range []string{"first", "last"} {
-			c.leader.produce("t", p)
-			c.agree("t")
+			c.Leader.Produce("t", p)
+			agree(c, "t")
 		}
-		n := c.nodes[1]
-		n.call(func(e *core) {
+		n := c.Nodes[1]
+		n.Call(func(e *engine.Core) {
 			path := topicdir.PartitionPath(engine.Key{Topic: "t"}) + "/" + segment.File{}.Name()
 			data, err := vfs.ReadFile(e.Root(), path, 1<<20)
 			require.NoError(t, err)
@@ -1470,106 +1471,106 @@ func TestCorruptLastRecordIsMended(t *testing.T) {
 			_, err = f.WriteAt([]byte{0xff}, int64(bytes.LastIndex(data, data[:2]))) // the frame's magic
 			require.NoError(t, errors.Join(err, f.Sync(), f.Close()))
 		})
-		n.m.CrashProcess()
-		n.up()
-		c.term, c.leader = c.term+1, n
-		c.sleep(time.Second)
-		require.True(t, n.needsFill, "it leads without the record")
-		c.elect(0)
-		require.Len(t, c.agree("t").records, 2)
+		n.Machine.CrashProcess()
+		n.Up()
+		c.Term, c.Leader = c.Term+1, n
+		c.Sleep(time.Second)
+		require.True(t, n.NeedsFill, "it leads without the record")
+		c.Elect(0)
+		require.Len(t, agree(c, "t").records, 2)
 	})
 }
 
 func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		n := c.nodes[1]
-		n.call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		n := c.Nodes[1]
+		n.Call(func(e *engine.Core) {
 			require.NoError(t, vfs.RemoveAll(e.Root(), topicdir.PartitionPath(engine.Key{Topic: "t"})))
 		})
-		n.m.CrashProcess()
-		n.m.AimCrash(sim.ProcessCrash, sim.OpCreate, contains("."+partition.FillMark+"/"))
-		n.up()
-		c.leader.produce("t", "b")
-		c.await("a crash in the first attempt", func() bool { return !n.proc.Alive() })
-		n.up()
-		require.Len(t, c.agree("t").records, 2)
+		n.Machine.CrashProcess()
+		n.Machine.AimCrash(sim.ProcessCrash, sim.OpCreate, enginetest.Contains("."+partition.FillMark+"/"))
+		n.Up()
+		c.Leader.Produce("t", "b")
+		c.Await("a crash in the first attempt", func() bool { return !n.Process.Alive() })
+		n.Up()
+		require.Len(t, agree(c, "t").records, 2)
 
-		n.cut = true // so that no second fill completes it
-		n.m.PowerLoss()
-		n.up()
-		require.NoError(t, n.verify())
+		n.Cut = true // so that no second fill completes it
+		n.Machine.PowerLoss()
+		n.Up()
+		require.NoError(t, verify(n))
 	})
 }
 
 // No entry makes a follower open an idle partition, so its lost log would count as a copy.
 func TestProbeFindsTheLostLogOfAnIdleFollower(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		c.compact()
-		intact, emptied := c.nodes[1], c.nodes[2]
-		for _, n := range c.nodes[1:] {
-			n.m.CrashProcess()
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		compact(c)
+		intact, emptied := c.Nodes[1], c.Nodes[2]
+		for _, n := range c.Nodes[1:] {
+			n.Machine.CrashProcess()
 			if n == emptied {
 				dir := topicdir.PartitionPath(engine.Key{Topic: "t"})
-				n.tamper(dir+"/00000000000000000000.log", vfs.Dir.Remove)
+				n.Tamper(dir+"/00000000000000000000.log", vfs.Dir.Remove)
 			}
-			n.up()
-			c.await("it has caught up", hostOf(n.engine).CaughtUp)
+			n.Up()
+			c.Await("it has caught up", n.Engine.Shared().Host().CaughtUp)
 		}
-		probe := func(n *peer) (err error) {
-			n.call(func(*core) {
-				p := n.partition()
+		probe := func(n *enginetest.Peer) (err error) {
+			n.Call(func(*engine.Core) {
+				p := firstPartition(n.Lab)
 				err = p.Replica().Group().Load().Probe()
 				require.Nil(t, p.Log(), "the log stays open")
 			})
 			return err
 		}
 
-		intact.failReads("")
+		intact.FailReads("")
 		for range 2 {
 			require.ErrorIs(t, probe(intact), syscall.EIO)
 		}
-		intact.m.SetFaults(sim.FaultPlan{})
+		intact.Machine.SetFaults(sim.FaultPlan{})
 		require.NoError(t, probe(intact))
-		require.True(t, intact.partition().Replica().Probed().Load())
-		require.Zero(t, intact.repairs)
+		require.True(t, firstPartition(intact.Lab).Replica().Probed().Load())
+		require.Zero(t, intact.Repairs)
 
-		require.Zero(t, emptied.repairs)
+		require.Zero(t, emptied.Repairs)
 		require.ErrorIs(t, probe(emptied), routing.ErrReplicaDamaged)
-		require.Len(t, c.agree("t").records, 1)
+		require.Len(t, agree(c, "t").records, 1)
 	})
 }
 
 func TestProbeFindsALostRun(t *testing.T) {
 	for _, busy := range []bool{false, true} {
-		inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-			run := c.withRuns(time.Hour)
-			c.compact()
-			n := c.nodes[1]
-			n.m.CrashProcess()
-			n.tamper(run, vfs.Dir.Remove)
-			n.up()
-			c.await("it has caught up", hostOf(n.engine).CaughtUp)
+		enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+			run := withRuns(c, time.Hour)
+			compact(c)
+			n := c.Nodes[1]
+			n.Machine.CrashProcess()
+			n.Tamper(run, vfs.Dir.Remove)
+			n.Up()
+			c.Await("it has caught up", n.Engine.Shared().Host().CaughtUp)
 			if busy {
-				c.leader.produce("t", "opens the partition")
-				c.sleep(time.Second)
+				c.Leader.Produce("t", "opens the partition")
+				c.Sleep(time.Second)
 			}
-			require.Equal(t, busy, n.partition().Replica().State() != nil)
-			n.call(func(e *core) { require.ErrorIs(t, e.Replica(1).Probe(), routing.ErrReplicaDamaged) })
-			c.agree("t")
+			require.Equal(t, busy, firstPartition(n.Lab).Replica().State() != nil)
+			n.Call(func(e *engine.Core) { require.ErrorIs(t, e.Replica(1).Probe(), routing.ErrReplicaDamaged) })
+			agree(c, "t")
 		})
 	}
 }
 
 // A probe closes only what it has opened.
 func TestProbeLeavesAPartitionOpen(t *testing.T) {
-	withIdleFollower(t, func(n *peer, r *partition.Replica) {
-		n.call(func(e *core) { require.NoError(t, e.Replica(1).Probe()) })
+	withIdleFollower(t, func(n *enginetest.Peer, r *partition.Replica) {
+		n.Call(func(e *engine.Core) { require.NoError(t, e.Replica(1).Probe()) })
 		require.True(t, r.Probed().Load())
 		require.True(t, r.P().View().Open)
 	})
@@ -1577,37 +1578,37 @@ func TestProbeLeavesAPartitionOpen(t *testing.T) {
 
 // The loss would otherwise show only when the run's messages are due.
 func TestReplicaWithoutARunDoesNotLead(t *testing.T) {
-	inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-		files := []string{path.Base(c.withRuns(time.Hour))}
-		c.nodes[1].remove(files)
-		c.nodes[1].requireFilled(files)
+	enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+		files := []string{path.Base(withRuns(c, time.Hour))}
+		remove(c.Nodes[1], files)
+		requireFilled(c.Nodes[1], files)
 	})
 }
 
 // An empty directory looks like a new partition. Its node would lead, and assign offset 0 again.
 func TestEmptiedReplicaDoesNotLead(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		c.compact()
-		n := c.nodes[1]
-		n.call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		compact(c)
+		n := c.Nodes[1]
+		n.Call(func(e *engine.Core) {
 			path := topicdir.PartitionPath(engine.Key{Topic: "t"})
 			require.NoError(t, vfs.RemoveAll(e.Root(), path))
 			require.NoError(t, e.Root().Mkdir(path))
 		})
-		n.m.CrashProcess()
-		c.term++
-		c.leader = n
-		n.up()
-		c.sleep(time.Second)
-		require.Zero(t, n.leads, "it leads with an empty copy")
+		n.Machine.CrashProcess()
+		c.Term++
+		c.Leader = n
+		n.Up()
+		c.Sleep(time.Second)
+		require.Zero(t, n.Leads, "it leads with an empty copy")
 
-		c.elect(0).produce("t", "b")
-		require.Len(t, c.agree("t").records, 2)
-		c.elect(1)
-		require.Equal(t, []string{"a", "b"}, c.drain("t"))
+		c.Elect(0).Produce("t", "b")
+		require.Len(t, agree(c, "t").records, 2)
+		c.Elect(1)
+		require.Equal(t, []string{"a", "b"}, drain(c, "t"))
 	})
 }
 
@@ -1622,28 +1623,28 @@ func TestReplicaWithoutItsAcksDoesNotLead(t *testing.T) {
 		"clocks":  func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, topicdir.LeaderClockName, nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inTrio(t, engine.Options{}, func(c *trio) {
-				c.topic(engine.TopicSpec{Name: "t"})
-				c.leader.produce("t", "acked", "left")
-				require.NoError(t, c.leader.ack(c.leader.mustConsume("t")))
-				c.agree("t")
-				c.compact()
-				n := c.nodes[1]
-				n.call(func(e *core) {
+			enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+				c.CreateTopic(engine.TopicSpec{Name: "t"})
+				c.Leader.Produce("t", "acked", "left")
+				require.NoError(t, c.Leader.Ack(c.Leader.MustConsume("t")))
+				agree(c, "t")
+				compact(c)
+				n := c.Nodes[1]
+				n.Call(func(e *engine.Core) {
 					dir, err := e.Root().OpenDir(topicdir.PartitionPath(engine.Key{Topic: "t"}))
 					require.NoError(t, err)
 					require.NoError(t, errors.Join(harm(dir), dir.Close()))
 				})
-				n.m.CrashProcess()
-				c.term, c.leader = c.term+1, n
-				n.up()
-				c.sleep(time.Second)
-				require.Zero(t, n.leads, "it leads without the acks")
+				n.Machine.CrashProcess()
+				c.Term, c.Leader = c.Term+1, n
+				n.Up()
+				c.Sleep(time.Second)
+				require.Zero(t, n.Leads, "it leads without the acks")
 
-				c.elect(0)
-				c.agree("t")
-				c.elect(1)
-				require.Equal(t, []string{"left"}, c.drain("t"))
+				c.Elect(0)
+				agree(c, "t")
+				c.Elect(1)
+				require.Equal(t, []string{"left"}, drain(c, "t"))
 			})
 		})
 	}
@@ -1660,53 +1661,53 @@ var progressLosses = map[string][]string{
 }
 
 // withProgress gives all replicas a ledger, in which one message is acked, and later cursors.
-func (c *trio) withProgress() {
-	c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-	c.leader.produce("t", "left", "acked")
-	c.leader.mustConsume("t")
-	require.NoError(c.t, c.leader.ack(c.leader.mustConsume("t")))
-	c.agree("t")
-	info, _ := c.meta.Topic("t")
+func withProgress(c *enginetest.Trio) {
+	c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+	c.Leader.Produce("t", "left", "acked")
+	c.Leader.MustConsume("t")
+	require.NoError(c.T, c.Leader.Ack(c.Leader.MustConsume("t")))
+	agree(c, "t")
+	info, _ := c.Meta.Topic("t")
 	at := dispatch.Address{Topic: "t", Incarnation: info.ID}
 	file := topicdir.Cursors{Incarnation: info.ID, Cursors: []topicdir.Cursor{{Child: "c", Next: 2}}}
-	c.leader.call(func(e *core) {
-		require.NoError(c.t, e.SaveCursors(at, uint64(c.term), file, []uint32{1}))
+	c.Leader.Call(func(e *engine.Core) {
+		require.NoError(c.T, e.SaveCursors(at, uint64(c.Term), file, []uint32{1}))
 	})
-	c.agree("t")
-	c.compact()
+	agree(c, "t")
+	compact(c)
 }
 
-func (n *peer) remove(files []string) {
-	n.call(func(e *core) {
+func remove(n *enginetest.Peer, files []string) {
+	n.Call(func(e *engine.Core) {
 		for _, name := range files {
-			require.NoError(n.t, e.Root().Remove(topicdir.PartitionPath(engine.Key{Topic: "t"})+"/"+name))
+			require.NoError(n.T, e.Root().Remove(topicdir.PartitionPath(engine.Key{Topic: "t"})+"/"+name))
 		}
 	})
 }
 
 // requireFilled makes a node the leader, which it must not become until it has its files again.
-func (n *peer) requireFilled(files []string) {
-	c := n.c
-	c.term, c.leader = c.term+1, n
-	c.sleep(time.Second)
-	require.True(n.t, n.needsFill, "it leads without %v", files)
-	c.elect(0)
-	c.agree("t")
-	n.remove(files) // which requires that they exist
+func requireFilled(n *enginetest.Peer, files []string) {
+	c := n.Trio
+	c.Term, c.Leader = c.Term+1, n
+	c.Sleep(time.Second)
+	require.True(n.T, n.NeedsFill, "it leads without %v", files)
+	c.Elect(0)
+	agree(c, "t")
+	remove(n, files) // which requires that they exist
 }
 
 // REP-04, REP-07: a partition need not have either file, so only its used mark shows their loss.
 func TestReplicaWithoutItsLedgerOrCursorsDoesNotLead(t *testing.T) {
 	for name, files := range progressLosses {
 		t.Run(name, func(t *testing.T) {
-			inTrio(t, engine.Options{}, func(c *trio) {
-				c.withProgress()
-				n := c.nodes[1]
-				n.remove(files)
+			enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+				withProgress(c)
+				n := c.Nodes[1]
+				remove(n, files)
 				for range 2 { // the fill must renew the mark
-					n.m.CrashProcess()
-					n.up()
-					n.requireFilled(files)
+					n.Machine.CrashProcess()
+					n.Up()
+					requireFilled(n, files)
 				}
 			})
 		})
@@ -1716,31 +1717,31 @@ func TestReplicaWithoutItsLedgerOrCursorsDoesNotLead(t *testing.T) {
 // R5: each of these files alone shows that an older log has been restored.
 func TestReplicaWithAnOlderLogIsDamaged(t *testing.T) {
 	for _, witness := range []string{"acks", "ledger", "clean mark"} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t", Tracked: witness == "ledger"})
-			n, older := c.nodes[1], map[string][]byte{}
-			c.leader.produce("t", "a")
-			c.agree("t")
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: witness == "ledger"})
+			n, older := c.Nodes[1], map[string][]byte{}
+			c.Leader.Produce("t", "a")
+			agree(c, "t")
 			for _, name := range []string{segment.File{}.Name(), segment.BoundsFile} {
-				b, err := vfs.ReadFile(n.partitionDir(), name, mib)
+				b, err := vfs.ReadFile(n.PartitionDir(), name, enginetest.MiB)
 				require.NoError(t, err)
 				older[name] = b
 			}
-			c.leader.produce("t", "b")
+			c.Leader.Produce("t", "b")
 			if witness == "acks" {
-				c.drain("t")
+				drain(c, "t")
 			}
-			c.agree("t")
-			n.cut = true
+			agree(c, "t")
+			n.Cut = true
 			if witness == "clean mark" {
-				n.call(func(e *core) { require.NoError(t, e.Close()) })
+				n.Call(func(e *engine.Core) { require.NoError(t, e.Close()) })
 			}
-			n.m.PowerLoss()
+			n.Machine.PowerLoss()
 			for _, name := range []string{segment.File{}.Name(), segment.BoundsFile} {
-				n.tamper("topics/t/p00000/"+name, replaceBy(older[name]))
+				n.Tamper("topics/t/p00000/"+name, enginetest.ReplaceBy(older[name]))
 			}
-			n.up()
-			require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged, witness)
+			n.Up()
+			require.ErrorIs(t, verify(n), routing.ErrReplicaDamaged, witness)
 		})
 	}
 }
@@ -1755,16 +1756,16 @@ func TestEmptyUsedMarkHidesNoOtherEvidence(t *testing.T) {
 			return errors.Join(dir.Remove(ledger.JournalName), dir.Remove(ledger.EndName))
 		},
 	} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.withProgress()
-			n := c.nodes[1]
-			n.cut = true
-			n.call(func(e *core) { require.NoError(t, e.Close()) })
-			n.m.CrashProcess()
-			n.tamper("topics/t/p00000"+topicdir.UsedSuffix, replaceBy(nil))
-			n.editPartition(harm)
-			n.up()
-			require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged, name)
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			withProgress(c)
+			n := c.Nodes[1]
+			n.Cut = true
+			n.Call(func(e *engine.Core) { require.NoError(t, e.Close()) })
+			n.Machine.CrashProcess()
+			n.Tamper("topics/t/p00000"+topicdir.UsedSuffix, enginetest.ReplaceBy(nil))
+			n.EditPartition(harm)
+			n.Up()
+			require.ErrorIs(t, verify(n), routing.ErrReplicaDamaged, name)
 		})
 	}
 }
@@ -1773,18 +1774,18 @@ func TestEmptyUsedMarkHidesNoOtherEvidence(t *testing.T) {
 func TestRunningReplicaMissesItsCursors(t *testing.T) {
 	files := progressLosses["cursors"]
 	t.Run("follower", func(t *testing.T) {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.withProgress()
-			c.nodes[1].remove(files)
-			c.nodes[1].requireFilled(files)
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			withProgress(c)
+			remove(c.Nodes[1], files)
+			requireFilled(c.Nodes[1], files)
 		})
 	})
 	t.Run("source", func(t *testing.T) {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.withProgress()
-			c.leader.remove(files)
-			c.leader.call(func(e *core) {
-				_, err := e.Replica(1).Serve(sharedOf(e).Group(1).All()[0].Entry(entry.AskState, 0).Encode(0))
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			withProgress(c)
+			remove(c.Leader, files)
+			c.Leader.Call(func(e *engine.Core) {
+				_, err := e.Replica(1).Serve(e.Shared().Group(1).All()[0].Entry(entry.AskState, 0).Encode(0))
 				require.ErrorIs(t, err, routing.ErrReplicaDamaged)
 			})
 		})
@@ -1793,30 +1794,30 @@ func TestRunningReplicaMissesItsCursors(t *testing.T) {
 
 // withoutBounds gives all replicas three segments of one message each. It then stops a follower,
 // and removes its bounds, its indexes, and the segment that starts at an offset.
-func (c *trio) withoutBounds(offset int64) *peer {
-	c.topic(engine.TopicSpec{Name: "t"})
+func withoutBounds(c *enginetest.Trio, offset int64) *enginetest.Peer {
+	c.CreateTopic(engine.TopicSpec{Name: "t"})
 	for _, p := range []string{"a", "b", "c"} {
-		c.leader.produce("t", strings.Repeat(p, 4096))
-		c.agree("t")
+		c.Leader.Produce("t", strings.Repeat(p, 4096))
+		agree(c, "t")
 	}
-	c.compact()
-	n := c.nodes[1]
-	n.cut = true
-	n.call(func(e *core) {
+	compact(c)
+	n := c.Nodes[1]
+	n.Cut = true
+	n.Call(func(e *engine.Core) {
 		dir, err := e.Root().OpenDir(topicdir.PartitionPath(engine.Key{Topic: "t"}))
-		require.NoError(c.t, err)
+		require.NoError(c.T, err)
 		files, err := dir.List()
-		require.NoError(c.t, err)
+		require.NoError(c.T, err)
 		for _, f := range files {
 			isLost := f.Name == segment.File{Base: offset}.Name()
 			if isLost || f.Name == segment.BoundsFile || strings.HasSuffix(f.Name, ".idx") {
-				require.NoError(c.t, dir.Remove(f.Name))
+				require.NoError(c.T, dir.Remove(f.Name))
 			}
 		}
-		require.NoError(c.t, errors.Join(dir.Sync(), dir.Close()))
+		require.NoError(c.T, errors.Join(dir.Sync(), dir.Close()))
 	})
-	n.m.CrashProcess()
-	n.up()
+	n.Machine.CrashProcess()
+	n.Up()
 	return n
 }
 
@@ -1825,17 +1826,17 @@ func (c *trio) withoutBounds(offset int64) *peer {
 func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
 	for name, offset := range map[string]int64{"oldest": 0, "newest": 2, "none": -1} {
 		t.Run(name, func(t *testing.T) {
-			inTrio(t, engine.Options{SegmentBytes: 4096}, func(c *trio) {
-				n := c.withoutBounds(offset)
+			enginetest.RunTrio(t, engine.Options{SegmentBytes: 4096}, func(c *enginetest.Trio) {
+				n := withoutBounds(c, offset)
 				for range 2 { // looking must not hide the loss
-					require.ErrorIs(t, n.verify(), routing.ErrReplicaDamaged)
-					n.m.CrashProcess()
-					n.up()
+					require.ErrorIs(t, verify(n), routing.ErrReplicaDamaged)
+					n.Machine.CrashProcess()
+					n.Up()
 				}
-				n.cut = false
-				n.requireFilled(nil)
-				c.elect(1)
-				require.Len(t, c.drain("t"), 3)
+				n.Cut = false
+				requireFilled(n, nil)
+				c.Elect(1)
+				require.Len(t, drain(c, "t"), 3)
 			})
 		})
 	}
@@ -1843,25 +1844,25 @@ func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
 
 // Earlier builds left the mark empty, and wrote no consumer state before the first ack.
 func TestEmptyUsedMarkPromisesNoAcks(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		c.compact()
-		n, path := c.nodes[1], topicdir.PartitionPath(engine.Key{Topic: "t"})
-		n.call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		compact(c)
+		n, path := c.Nodes[1], topicdir.PartitionPath(engine.Key{Topic: "t"})
+		n.Call(func(e *engine.Core) {
 			require.NoError(t, e.Root().Remove(path+"/"+committer.AheadFile))
 			require.NoError(t, e.Root().Remove(path+topicdir.UsedSuffix))
 			f, err := e.Root().Create(path + topicdir.UsedSuffix)
 			require.NoError(t, errors.Join(err, f.Close()))
 		})
-		n.m.CrashProcess()
-		n.onFetch = func() { t.Error("it is filled") }
-		n.up()
-		c.leader.produce("t", "b")
-		c.agree("t")
-		c.compact()
-		n.call(func(e *core) {
+		n.Machine.CrashProcess()
+		n.OnFetch = func() { t.Error("it is filled") }
+		n.Up()
+		c.Leader.Produce("t", "b")
+		agree(c, "t")
+		compact(c)
+		n.Call(func(e *engine.Core) {
 			mark, err := e.Root().Stat(path + topicdir.UsedSuffix)
 			require.NoError(t, err)
 			require.NotZero(t, mark.Size)
@@ -1872,39 +1873,39 @@ func TestEmptyUsedMarkPromisesNoAcks(t *testing.T) {
 }
 
 func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.agree("t")
-		n := c.nodes[1]
-		n.call(func(e *core) { // nothing shows that the directory is not another topic's
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		agree(c, "t")
+		n := c.Nodes[1]
+		n.Call(func(e *engine.Core) { // nothing shows that the directory is not another topic's
 			dir, err := e.Root().OpenDir(topicdir.Path("t"))
 			require.NoError(t, err)
 			defer dir.Close()
 			require.NoError(t, vfs.ReplaceFile(dir, "incarnation", []byte("0123456789abcdef")))
 		})
-		n.m.CrashProcess()
-		n.up()
-		c.await("a request for a repair", func() bool { return n.repairs > 0 })
+		n.Machine.CrashProcess()
+		n.Up()
+		c.Await("a request for a repair", func() bool { return n.Repairs > 0 })
 
 		// A refused topic is rechecked every few seconds.
-		n.repairs, n.name = 0, "a volume without a seat"
-		n.sleep(10 * time.Second)
-		require.Zero(t, n.repairs)
-		n.name = "n1"
-		n.call(func(e *core) { e.AttachGroups(nil) }) // as before the groups have started
-		n.sleep(10 * time.Second)
-		require.Zero(t, n.repairs)
+		n.Repairs, n.Name = 0, "a volume without a seat"
+		n.Sleep(10 * time.Second)
+		require.Zero(t, n.Repairs)
+		n.Name = "n1"
+		n.Call(func(e *engine.Core) { e.AttachGroups(nil) }) // as before the groups have started
+		n.Sleep(10 * time.Second)
+		require.Zero(t, n.Repairs)
 	})
 }
 
 // The copies of groups that have left a node are removed through InTopic. A partition that the node
 // still follows is not one that has yet to be renamed.
 func TestFollowerCanCleanItsTopicDirectory(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		c.nodes[1].call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		c.Nodes[1].Call(func(e *engine.Core) {
 			info, _ := e.Metastore().Get("t")
 			at := metastore.PartitionEpoch{Topic: "t", Incarnation: info.ID}
 			require.NoError(t, e.InTopic(at, func(vfs.Dir) error { return nil }))
@@ -1913,43 +1914,43 @@ func TestFollowerCanCleanItsTopicDirectory(t *testing.T) {
 }
 
 func TestDiscardedReplicaStartsOver(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		c.leader.produce("t", "a", "b")
-		require.NoError(t, c.leader.ack(c.leader.mustConsume("t")))
-		c.agree("t")
-		n := c.nodes[1]
-		n.cut = true
-		n.call(func(*core) {
-			require.NoError(t, n.groups(func(_ int, r routing.Replica) error { return r.SetAside() }))
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		c.Leader.Produce("t", "a", "b")
+		require.NoError(t, c.Leader.Ack(c.Leader.MustConsume("t")))
+		agree(c, "t")
+		n := c.Nodes[1]
+		n.Cut = true
+		n.Call(func(*engine.Core) {
+			require.NoError(t, n.EachGroup(func(_ int, r routing.Replica) error { return r.SetAside() }))
 		})
-		require.Zero(t, n.files("t").end)
+		require.Zero(t, files(n, "t").end)
 
 		// The first entry that it gets leaves a hole.
-		c.leader.produce("t", "c")
-		n.cut = false
-		require.Len(t, c.agree("t").records, 3)
-		c.elect(1)
-		require.Equal(t, []string{"b", "c"}, c.drain("t"))
+		c.Leader.Produce("t", "c")
+		n.Cut = false
+		require.Len(t, agree(c, "t").records, 3)
+		c.Elect(1)
+		require.Equal(t, []string{"b", "c"}, drain(c, "t"))
 	})
 }
 
 func TestFailoverCutsNoDelayShort(t *testing.T) {
 	// The new leader finds the messages in the ledger, or only in the log.
 	for _, after := range []time.Duration{5 * time.Second, 0} {
-		inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
+		enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
 			const delay = 90 * time.Second
-			c.leader.send(delayedMessages(1000, delay)...)
-			due := c.w.Now().Add(delay)
-			c.sleep(after)
-			c.leader.m.PowerLoss()
-			n := c.elect(2) // its clock is two minutes ahead
+			send(c.Leader, delayedMessages(1000, delay)...)
+			due := c.World.Now().Add(delay)
+			c.Sleep(after)
+			c.Leader.Machine.PowerLoss()
+			n := c.Elect(2) // its clock is two minutes ahead
 
-			_, err := n.consume("t", due.Sub(c.w.Now()))
+			_, err := n.Consume("t", due.Sub(c.World.Now()))
 			require.ErrorIs(t, err, engine.ErrEmpty)
-			n.mustConsume("t")
-			require.Len(t, c.drain("t"), 999)
+			n.MustConsume("t")
+			require.Len(t, drain(c, "t"), 999)
 		})
 	}
 }
@@ -1959,24 +1960,24 @@ func TestFailoverCutsNoDelayShort(t *testing.T) {
 func TestFailoverMakesNoDelayLate(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it simulates a quarter of an hour of three nodes
 	for i, leaders := range [][2]int{{1, 2}, {2, 0}, {1, 2}} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-			c.elect(leaders[0]).send(delayedMessages(1, 5*time.Minute)...)
-			due := c.w.Now().Add(5 * time.Minute)
-			c.sleep(3 * time.Minute)
-			c.nodes[leaders[1]].m.CrashProcess()
-			c.nodes[leaders[1]].up()
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+			send(c.Elect(leaders[0]), delayedMessages(1, 5*time.Minute)...)
+			due := c.World.Now().Add(5 * time.Minute)
+			c.Sleep(3 * time.Minute)
+			c.Nodes[leaders[1]].Machine.CrashProcess()
+			c.Nodes[leaders[1]].Up()
 			if i == 2 {
-				c.compact()
-				c.nodes[leaders[1]].wipe()
-				c.agree("t")
+				compact(c)
+				wipe(c.Nodes[leaders[1]])
+				agree(c, "t")
 			}
-			c.leader.m.PowerLoss()
-			n := c.elect(leaders[1])
+			c.Leader.Machine.PowerLoss()
+			n := c.Elect(leaders[1])
 
-			_, err := n.consume("t", due.Sub(c.w.Now()))
+			_, err := n.Consume("t", due.Sub(c.World.Now()))
 			require.ErrorIs(t, err, engine.ErrEmpty, leaders)
-			_, err = n.consume("t", time.Second)
+			_, err = n.Consume("t", time.Second)
 			require.NoError(t, err, leaders)
 		})
 	}
@@ -1988,23 +1989,23 @@ func TestDelayBehindABacklogSurvivesAFailover(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it simulates half an hour of three nodes
 	const delay, backlog = 10 * time.Minute, 5000
 	for _, leaders := range [][2]int{{0, 2}, {1, 2}, {2, 0}} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-			c.elect(leaders[0])
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+			c.Elect(leaders[0])
 			for range backlog / 1000 {
-				c.leader.send(delayedMessages(1000, 0)...)
+				send(c.Leader, delayedMessages(1000, 0)...)
 			}
-			c.leader.send(delayedMessages(1, delay)...)
-			due := c.w.Now().Add(delay)
-			c.sleep(delay / 2)
-			require.Less(t, c.agree("t").ledger.Mark, int64(backlog))
-			c.leader.m.PowerLoss()
-			n := c.elect(leaders[1])
-			require.Len(t, c.drain("t"), backlog)
+			send(c.Leader, delayedMessages(1, delay)...)
+			due := c.World.Now().Add(delay)
+			c.Sleep(delay / 2)
+			require.Less(t, agree(c, "t").ledger.Mark, int64(backlog))
+			c.Leader.Machine.PowerLoss()
+			n := c.Elect(leaders[1])
+			require.Len(t, drain(c, "t"), backlog)
 
-			_, err := n.consume("t", due.Sub(c.w.Now()))
+			_, err := n.Consume("t", due.Sub(c.World.Now()))
 			require.ErrorIs(t, err, engine.ErrEmpty, leaders)
-			_, err = n.consume("t", 2*time.Minute+partition.CommitMarginMs*time.Millisecond+time.Second)
+			_, err = n.Consume("t", 2*time.Minute+partition.CommitMarginMs*time.Millisecond+time.Second)
 			require.NoError(t, err, leaders)
 		})
 	}
@@ -2012,15 +2013,15 @@ func TestDelayBehindABacklogSurvivesAFailover(t *testing.T) {
 
 // The old leader's clock was ahead, so the delay can only run from when a ledger first sees it.
 func TestInheritedDelayRunsWithoutAConsumer(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		c.elect(2).cut = true // its ledger never gets the record
-		c.leader.send(delayedMessages(1, 30*time.Second)...)
-		c.leader.m.PowerLoss()
-		c.sleep(time.Second)
-		n := c.elect(0)
-		c.sleep(31 * time.Second)
-		_, err := n.consume("t", time.Second)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		c.Elect(2).Cut = true // its ledger never gets the record
+		send(c.Leader, delayedMessages(1, 30*time.Second)...)
+		c.Leader.Machine.PowerLoss()
+		c.Sleep(time.Second)
+		n := c.Elect(0)
+		c.Sleep(31 * time.Second)
+		_, err := n.Consume("t", time.Second)
 		require.NoError(t, err)
 	})
 }
@@ -2028,19 +2029,19 @@ func TestInheritedDelayRunsWithoutAConsumer(t *testing.T) {
 // Time passes for a partition that is closed while idle, whichever clock its journal was written by.
 func TestDelayEndsOnAnIdleLeader(t *testing.T) {
 	for _, leaders := range [][2]int{{2, 2}, {0, 2}, {2, 0}} {
-		inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-			c.elect(leaders[0]).send(delayedMessages(1, 30*time.Second)...)
-			c.sleep(2 * time.Second)
-			n := c.leader
+		enginetest.RunTrio(t, engine.Options{IdleAfter: time.Second}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+			send(c.Elect(leaders[0]), delayedMessages(1, 30*time.Second)...)
+			c.Sleep(2 * time.Second)
+			n := c.Leader
 			if leaders[1] != leaders[0] {
-				n = c.elect(leaders[1])
+				n = c.Elect(leaders[1])
 			}
-			c.sleep(20 * time.Second)
-			_, err := n.consume("t", 0)
+			c.Sleep(20 * time.Second)
+			_, err := n.Consume("t", 0)
 			require.ErrorIs(t, err, engine.ErrEmpty, leaders)
-			c.sleep(15 * time.Second)
-			_, err = n.consume("t", time.Second)
+			c.Sleep(15 * time.Second)
+			_, err = n.Consume("t", time.Second)
 			require.NoError(t, err, leaders)
 		})
 	}
@@ -2049,22 +2050,22 @@ func TestDelayEndsOnAnIdleLeader(t *testing.T) {
 // A delay child counts from a record's commit time, whose clock may no longer exist (REP-06).
 func TestCommitTimeOfAReplacedClockIsNotEarly(t *testing.T) {
 	for _, refilled := range []bool{false, true} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t"})
-			n := c.nodes[2]
-			sentMs := n.m.Wall().UnixMilli()
-			c.leader.send(engine.Message{Topic: "t", Payload: []byte("by the slowest clock")})
-			c.agree("t")
-			c.nodes[0].m.JumpWall(2 * time.Minute)
-			c.elect(1).send(engine.Message{Topic: "t", Payload: []byte("by a better one")})
-			first := c.agree("t").records[0]
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t"})
+			n := c.Nodes[2]
+			sentMs := n.Machine.Wall().UnixMilli()
+			send(c.Leader, engine.Message{Topic: "t", Payload: []byte("by the slowest clock")})
+			agree(c, "t")
+			c.Nodes[0].Machine.JumpWall(2 * time.Minute)
+			send(c.Elect(1), engine.Message{Topic: "t", Payload: []byte("by a better one")})
+			first := agree(c, "t").records[0]
 			if refilled {
-				c.compact()
-				n.wipe()
-				c.agree("t") // a leader has nobody to fill from
+				compact(c)
+				wipe(n)
+				agree(c, "t") // a leader has nobody to fill from
 			}
 
-			c.elect(2).call(func(e *core) {
+			c.Elect(2).Call(func(e *engine.Core) {
 				view, err := e.Describe("t")
 				require.NoError(t, err)
 				require.GreaterOrEqual(t, view.Partitions[0].Shift.Local(first.CommittedMs), sentMs)
@@ -2077,19 +2078,19 @@ func TestCommitTimeOfAReplacedClockIsNotEarly(t *testing.T) {
 // today's members do not bound it.
 func TestCommitTimeOfAClockNeverHeardIsNotEarly(t *testing.T) {
 	for _, clock := range []routing.Clock{routing.UnknownClock, {Term: 9}} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t"})
-			n := c.nodes[2]
-			n.m.PowerLoss()
-			sentMs := n.m.Wall().UnixMilli()
-			c.leader.send(engine.Message{Topic: "t", Payload: []byte("by the slowest clock")})
-			c.sleep(2 * time.Second)
-			c.nodes[0].m.JumpWall(2 * time.Minute)
-			n.clock = clock
-			n.up()
-			first := c.agree("t").records[0]
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t"})
+			n := c.Nodes[2]
+			n.Machine.PowerLoss()
+			sentMs := n.Machine.Wall().UnixMilli()
+			send(c.Leader, engine.Message{Topic: "t", Payload: []byte("by the slowest clock")})
+			c.Sleep(2 * time.Second)
+			c.Nodes[0].Machine.JumpWall(2 * time.Minute)
+			n.Clock = clock
+			n.Up()
+			first := agree(c, "t").records[0]
 
-			c.elect(2).call(func(e *core) {
+			c.Elect(2).Call(func(e *engine.Core) {
 				view, err := e.Describe("t")
 				require.NoError(t, err)
 				require.GreaterOrEqual(t, view.Partitions[0].Shift.Local(first.CommittedMs), sentMs)
@@ -2099,64 +2100,64 @@ func TestCommitTimeOfAClockNeverHeardIsNotEarly(t *testing.T) {
 }
 
 func TestDelayCountsFromTheCommit(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		c.leader.cut = true // it applies nothing, as if the entry were not committed
-		c.leader.send(delayedMessages(1, 10*time.Second)...)
-		c.sleep(4 * time.Second)
-		c.leader.cut = false
-		_, err := c.leader.consume("t", 10*time.Second)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		c.Leader.Cut = true // it applies nothing, as if the entry were not committed
+		send(c.Leader, delayedMessages(1, 10*time.Second)...)
+		c.Sleep(4 * time.Second)
+		c.Leader.Cut = false
+		_, err := c.Leader.Consume("t", 10*time.Second)
 		require.ErrorIs(t, err, engine.ErrEmpty)
-		c.leader.mustConsume("t")
-		_, stored := c.agree("t").records[0].Fields.DelayStartMs()
+		c.Leader.MustConsume("t")
+		_, stored := agree(c, "t").records[0].Fields.DelayStartMs()
 		require.False(t, stored, "the producer's clock is not the leader's")
 	})
 }
 
 func TestRetriesSurviveFailovers(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "dead", Tracked: true})
-		c.topic(engine.TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "dead", Tracked: true})
+		c.CreateTopic(engine.TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
 		for i := range 3 {
-			n := c.elect(i)
-			n.send(engine.Message{ID: "once", Payload: []byte("a")})
-			d := n.mustConsume("t")
+			n := c.Elect(i)
+			send(n, engine.Message{ID: "once", Payload: []byte("a")})
+			d := n.MustConsume("t")
 			require.Equal(t, i+1, d.DeliveryCount)
-			n.call(func(e *core) { require.NoError(t, e.Nack("t", d.Handle)) })
-			c.sleep(time.Second)
+			n.Call(func(e *engine.Core) { require.NoError(t, e.Nack("t", d.Handle)) })
+			c.Sleep(time.Second)
 		}
-		require.Len(t, c.agree("dead").records, 1)
-		require.Empty(t, c.drain("t"))
+		require.Len(t, agree(c, "dead").records, 1)
+		require.Empty(t, drain(c, "t"))
 
-		c.elect(0).call(func(e *core) {
+		c.Elect(0).Call(func(e *engine.Core) {
 			_, err := e.Redrive(engine.RedriveRequest{Topic: "dead"})
 			require.NoError(t, err)
 		})
-		c.sleep(time.Second)
-		c.elect(1)
-		require.Empty(t, c.drain("dead"))
-		require.Equal(t, []string{"a"}, c.drain("t"))
-		c.agree("t")
+		c.Sleep(time.Second)
+		c.Elect(1)
+		require.Empty(t, drain(c, "dead"))
+		require.Equal(t, []string{"a"}, drain(c, "t"))
+		agree(c, "t")
 	})
 }
 
 // RTY-09: a new leader isolates the messages whose lease has expired, and no others.
 func TestExpirySurvivesAFailover(t *testing.T) {
 	for _, expires := range []bool{false, true} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "dead", Tracked: true})
-			c.topic(engine.TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
-			c.leader.produce("t", "a")
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "dead", Tracked: true})
+			c.CreateTopic(engine.TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
+			c.Leader.Produce("t", "a")
 			for i := range 2 {
-				n := c.elect(i)
-				if d := n.mustConsume("t"); expires && i == 0 {
-					c.sleep(31 * time.Second)
+				n := c.Elect(i)
+				if d := n.MustConsume("t"); expires && i == 0 {
+					c.Sleep(31 * time.Second)
 				} else {
-					n.call(func(e *core) { require.NoError(t, e.Nack("t", d.Handle)) })
+					n.Call(func(e *engine.Core) { require.NoError(t, e.Nack("t", d.Handle)) })
 				}
-				c.sleep(time.Second)
+				c.Sleep(time.Second)
 			}
-			last := c.elect(2).mustConsume("t")
+			last := c.Elect(2).MustConsume("t")
 			require.Equal(t, 3, last.DeliveryCount)
 			require.Equal(t, expires, last.Isolated)
 		})
@@ -2164,65 +2165,65 @@ func TestExpirySurvivesAFailover(t *testing.T) {
 }
 
 func TestDurableLeaseSurvivesAFailover(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", DurableLeases: true})
-		c.leader.produce("t", "a")
-		d := c.leader.mustConsume("t")
-		c.sleep(time.Second)
-		c.elect(2)
-		require.Empty(t, c.drain("t"))
-		require.NoError(t, c.leader.ack(d))
-		require.Empty(t, c.agree("t").ledger.Entries)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", DurableLeases: true})
+		c.Leader.Produce("t", "a")
+		d := c.Leader.MustConsume("t")
+		c.Sleep(time.Second)
+		c.Elect(2)
+		require.Empty(t, drain(c, "t"))
+		require.NoError(t, c.Leader.Ack(d))
+		require.Empty(t, agree(c, "t").ledger.Entries)
 	})
 }
 
 // SQS-16: the next leader would keep the lease of an ack that only the old one had.
 func TestAckOfAStoredLeaseWaitsForItsCommit(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", DurableLeases: true})
-		c.leader.produce("t", "a")
-		d := c.leader.mustConsume("t")
-		c.sleep(time.Second)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", DurableLeases: true})
+		c.Leader.Produce("t", "a")
+		d := c.Leader.MustConsume("t")
+		c.Sleep(time.Second)
 
-		old := c.leader
-		old.cut = true
-		c.elect(2)
-		require.ErrorIs(t, old.ack(d), private.ErrOwnerSilent)
+		old := c.Leader
+		old.Cut = true
+		c.Elect(2)
+		require.ErrorIs(t, old.Ack(d), private.ErrOwnerSilent)
 	})
 }
 
 func TestCopiesAndCursorsAreReplicated(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		info, _ := c.meta.Topic("t")
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		info, _ := c.Meta.Topic("t")
 		at := dispatch.Address{Topic: "t", Incarnation: info.ID}
 		var copies []segment.Record
 		for i, p := range numberedPayloads(0, 3) {
 			origin := segment.Origin{Log: 1 << 63, Seq: uint64(i)}
 			copies = append(copies, segment.Record{Payload: []byte(p), Origin: origin, CommittedMs: 7})
-			n := c.elect(i)
-			commit := func(e *core) {
+			n := c.Elect(i)
+			commit := func(e *engine.Core) {
 				_, err := e.CommitHere(routing.Commit{At: at, Records: copies})
 				require.NoError(t, err)
 			}
-			wait := n.start(commit) // a call that was given up, and its retry
-			n.call(commit)
+			wait := n.Start(commit) // a call that was given up, and its retry
+			n.Call(commit)
 			wait()
 		}
 		cursors := topicdir.Cursors{Incarnation: info.ID, Cursors: []topicdir.Cursor{{Child: "c", Next: 2}}}
-		c.leader.call(func(e *core) {
-			require.ErrorIs(t, e.SaveCursors(at, uint64(c.term-1), cursors, []uint32{1}), private.ErrElsewhere)
-			c.onPropose = func() error { return engine.ErrUnavailable }
-			require.ErrorIs(t, e.SaveCursors(at, uint64(c.term), cursors, []uint32{1}), private.ErrElsewhere)
-			c.onPropose = nil
-			c.onApplied = func() { c.onApplied = nil; require.True(t, e.Replica(1).Awaited()) }
-			require.NoError(t, e.SaveCursors(at, uint64(c.term), cursors, []uint32{1}))
+		c.Leader.Call(func(e *engine.Core) {
+			require.ErrorIs(t, e.SaveCursors(at, uint64(c.Term-1), cursors, []uint32{1}), private.ErrElsewhere)
+			c.OnPropose = func() error { return engine.ErrUnavailable }
+			require.ErrorIs(t, e.SaveCursors(at, uint64(c.Term), cursors, []uint32{1}), private.ErrElsewhere)
+			c.OnPropose = nil
+			c.OnApplied = func() { c.OnApplied = nil; require.True(t, e.Replica(1).Awaited()) }
+			require.NoError(t, e.SaveCursors(at, uint64(c.Term), cursors, []uint32{1}))
 		})
-		c.compact()
-		c.nodes[0].wipe()
-		c.agree("t")
+		compact(c)
+		wipe(c.Nodes[0])
+		agree(c, "t")
 
-		c.elect(0).call(func(e *core) {
+		c.Elect(0).Call(func(e *engine.Core) {
 			receipt, err := e.CommitHere(routing.Commit{At: at, Records: copies})
 			require.NoError(t, err)
 			require.Len(t, receipt.Had, 3)
@@ -2232,74 +2233,74 @@ func TestCopiesAndCursorsAreReplicated(t *testing.T) {
 				return err
 			}))
 		})
-		require.Equal(t, numberedPayloads(0, 3), c.drain("t"))
+		require.Equal(t, numberedPayloads(0, 3), drain(c, "t"))
 	})
 }
 
 func TestCopyIsStoredOnlyIfKnownToBeNew(t *testing.T) {
-	inTrio(t, engine.Options{CacheBytes: 1}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
+	enginetest.RunTrio(t, engine.Options{CacheBytes: 1}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
 		commit := func(seq uint64, find bool) (err error) {
 			records := []segment.Record{{Origin: segment.Origin{Log: 1 << 63, Seq: seq}}}
-			at := c.leader.partition().Address()
-			c.leader.call(func(e *core) {
+			at := firstPartition(c.Leader.Lab).Address()
+			c.Leader.Call(func(e *engine.Core) {
 				_, err = e.CommitHere(routing.Commit{At: at, Records: records, Find: find})
 			})
 			return err
 		}
 		require.NoError(t, errors.Join(commit(0, false), commit(1, false), commit(2, true)))
-		c.elect(1).failReads(".log")
+		c.Elect(1).FailReads(".log")
 		require.ErrorIs(t, commit(0, false), syscall.EIO)
-		c.leader.call(func(*core) { c.leader.partition().DropLog(c.leader.partition().Log()) })
+		c.Leader.Call(func(*engine.Core) { firstPartition(c.Leader.Lab).DropLog(firstPartition(c.Leader.Lab).Log()) })
 		require.ErrorIs(t, commit(0, false), syscall.EIO)
-		c.leader.m.ClearFaults()
+		c.Leader.Machine.ClearFaults()
 
 		for _, refusal := range []error{engine.ErrDiskFull, engine.ErrTopicChanged} { // no other node would do better
-			c.onPropose = func() error { return refusal }
+			c.OnPropose = func() error { return refusal }
 			require.Equal(t, refusal, commit(3, false))
 			require.NoError(t, commit(0, false), "a repetition needs no entry")
 		}
-		require.EqualValues(t, 2, c.agree("t").end)
+		require.EqualValues(t, 2, agree(c, "t").end)
 	})
 }
 
 // RTY-09: while one group fails, the retries of a forward or a redrive copy nothing to the others.
 func TestPartlyStoredBatchIsPassedOnOnce(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		n := c.leader
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		n := c.Leader
 		for _, name := range []string{"dead", "to"} {
 			spec := engine.TopicSpec{Name: name, Partitions: 2, Tracked: true}
 			spec.Replicas = 3
-			n.topic(spec)
+			n.CreateTopic(spec)
 		}
-		c.topic(engine.TopicSpec{Name: "t", MaxDeliveries: 1, DeadLetterTopic: "dead", Visibility: time.Second})
+		c.CreateTopic(engine.TopicSpec{Name: "t", MaxDeliveries: 1, DeadLetterTopic: "dead", Visibility: time.Second})
 		fail := func(topic string) {
-			t, _ := hostOf(n.engine).Topic(topic)
-			c.failing = t.Partitions()[0].Replica().Group().Load().Number()
+			t, _ := n.Engine.Shared().Host().Topic(topic)
+			c.Failing = t.Partitions()[0].Replica().Group().Load().Number()
 		}
 		want := numberedPayloads(0, 8)
 		for _, payload := range want {
-			n.send(engine.Message{Key: []byte(payload), Payload: []byte(payload)})
+			send(n, engine.Message{Key: []byte(payload), Payload: []byte(payload)})
 		}
-		c.sleep(time.Second)
-		_, err := n.batch(&private.ConsumeRequest{Topic: "t"}, len(want))
+		c.Sleep(time.Second)
+		_, err := n.ConsumeBatch(&private.ConsumeRequest{Topic: "t"}, len(want))
 		require.NoError(t, err)
 
 		fail("dead")
-		c.sleep(time.Minute)
-		c.failing = 0
-		c.sleep(time.Minute)
+		c.Sleep(time.Minute)
+		c.Failing = 0
+		c.Sleep(time.Minute)
 
 		redrive := func() (err error) {
-			n.call(func(e *core) { _, err = e.Redrive(engine.RedriveRequest{Topic: "dead", To: "to"}) })
-			c.sleep(time.Second)
+			n.Call(func(e *engine.Core) { _, err = e.Redrive(engine.RedriveRequest{Topic: "dead", To: "to"}) })
+			c.Sleep(time.Second)
 			return err
 		}
 		fail("to")
 		require.ErrorIs(t, redrive(), engine.ErrOutcomeUnknown)
-		c.failing = 0
+		c.Failing = 0
 		require.NoError(t, redrive())
-		require.ElementsMatch(t, want, c.drain("to"))
+		require.ElementsMatch(t, want, drain(c, "to"))
 	})
 }
 
@@ -2309,12 +2310,12 @@ func FuzzServeFill(f *testing.F) {
 		f.Add(byte(kind), int64(kind)-int64(entry.AskRecords), uint64(1), uint64(0))
 	}
 	f.Fuzz(func(t *testing.T, kind byte, offset int64, id, version uint64) {
-		inTrio(t, engine.Options{LedgerEntries: 1}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-			c.leader.send(delayedMessages(200, time.Hour)...)
-			c.sleep(500 * time.Millisecond)
-			c.leader.call(func(e *core) {
-				topic, _ := hostOf(e).Topic("t")
+		enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+			send(c.Leader, delayedMessages(200, time.Hour)...)
+			c.Sleep(500 * time.Millisecond)
+			c.Leader.Call(func(e *engine.Core) {
+				topic, _ := e.Shared().Host().Topic("t")
 				r := topic.Partitions()[0].Replica()
 				x := r.Entry(entry.Kind(kind), offset)
 				x.ID, x.Version = id, version
@@ -2323,7 +2324,7 @@ func FuzzServeFill(f *testing.F) {
 					require.NoError(t, err)
 				}
 			})
-			require.Zero(t, c.leader.repairs)
+			require.Zero(t, c.Leader.Repairs)
 		})
 	})
 }
@@ -2331,75 +2332,75 @@ func FuzzServeFill(f *testing.F) {
 // A leader that was frozen has requests waiting, and its timers are due. It must act on none of
 // them, because a successor may have gone on meanwhile.
 func TestLeaderInDoubtServesNothing(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "dead", Tracked: true})
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true, MaxDeliveries: 1, DeadLetterTopic: "dead"})
-		old := c.leader
-		old.send(engine.Message{Payload: []byte("leased")}, engine.Message{Payload: []byte("waiting")})
-		d, err := old.consume("t", time.Second)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "dead", Tracked: true})
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true, MaxDeliveries: 1, DeadLetterTopic: "dead"})
+		old := c.Leader
+		send(old, engine.Message{Payload: []byte("leased")}, engine.Message{Payload: []byte("waiting")})
+		d, err := old.Consume("t", time.Second)
 		require.NoError(t, err)
 
-		old.inDoubt = true
-		_, err = old.consume("t", time.Second)
+		old.InDoubt = true
+		_, err = old.Consume("t", time.Second)
 		require.ErrorIs(t, err, engine.ErrEmpty)
-		require.ErrorIs(t, old.ack(d), private.ErrElsewhere)
-		c.sleep(time.Minute) // the lease expires
-		require.Empty(t, c.agree("dead").records)
+		require.ErrorIs(t, old.Ack(d), private.ErrElsewhere)
+		c.Sleep(time.Minute) // the lease expires
+		require.Empty(t, agree(c, "dead").records)
 	})
 }
 
 func TestEndOfDoubtWakesConsumers(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		n := c.leader
-		n.send(engine.Message{Payload: []byte("waiting")})
-		c.sleep(time.Second)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		n := c.Leader
+		send(n, engine.Message{Payload: []byte("waiting")})
+		c.Sleep(time.Second)
 
-		n.inDoubt = true
-		c.w.Env().Go("proof", func() {
-			c.sleep(100 * time.Millisecond)
-			n.inDoubt = false
+		n.InDoubt = true
+		c.World.Env().Go("proof", func() {
+			c.Sleep(100 * time.Millisecond)
+			n.InDoubt = false
 		})
-		began := c.w.Now()
-		_, err := n.consume("t", 10*time.Second)
+		began := c.World.Now()
+		_, err := n.Consume("t", 10*time.Second)
 		require.NoError(t, err)
-		require.Less(t, c.w.Now().Sub(began), 400*time.Millisecond)
+		require.Less(t, c.World.Now().Sub(began), 400*time.Millisecond)
 	})
 }
 
 func TestChangeOfLeaderWakesConsumersAndChildren(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		n, began := c.leader, c.w.Now()
-		_, pinned := n.waiting(0, 20*time.Second)
-		_, unpinned := n.waiting(engine.AnyPartition, 20*time.Second)
-		c.elect(1)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		n, began := c.Leader, c.World.Now()
+		_, pinned := n.StartConsume(0, 20*time.Second)
+		_, unpinned := n.StartConsume(engine.AnyPartition, 20*time.Second)
+		c.Elect(1)
 		_, err := pinned()
 		require.ErrorIs(t, err, private.ErrElsewhere)
 
-		c.leader.produce("t", "a")
-		c.agree("t")
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
 		told := false
-		n.engine.WatchLogs(func(engine.Key) { told = true })
-		c.elect(0)
+		n.Engine.WatchLogs(func(engine.Key) { told = true })
+		c.Elect(0)
 		require.True(t, told, "the children of a new leader have a record to copy")
 		_, err = unpinned()
 		require.NoError(t, err)
-		require.Less(t, c.w.Now().Sub(began), 10*time.Second)
+		require.Less(t, c.World.Now().Sub(began), 10*time.Second)
 	})
 }
 
 // A node closes its groups before its engine, but a late call must not open any file again.
 func TestClosedEngineRefusesItsGroups(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		n := c.nodes[2]
-		n.cut = true
-		n.call(func(e *core) {
-			r, held := e.Replica(1), n.partition().Replica()
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		n := c.Nodes[2]
+		n.Cut = true
+		n.Call(func(e *engine.Core) {
+			r, held := e.Replica(1), firstPartition(n.Lab).Replica()
 			require.NoError(t, e.Close())
 			r.Tick()
-			require.True(t, sharedOf(e).Gate().IsClosed())
+			require.True(t, e.Shared().Gate().IsClosed())
 			require.ErrorIs(t, e.Replica(2).Sync(), engine.ErrClosed, "it has no partitions")
 			require.ErrorIs(t, held.Locked(held.Save), engine.ErrClosed)
 			require.ErrorIs(t, r.Apply(nil, 0, routing.UnknownClock), engine.ErrClosed)
@@ -2414,24 +2415,24 @@ func TestClosedEngineRefusesItsGroups(t *testing.T) {
 
 // Either may take minutes, and Close waits for it.
 func TestCloseEndsAFillAndAVerify(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		n := c.nodes[2]
-		n.cut = true
-		openMu := n.partition().Queue().OpenMu()
-		n.call(func(*core) { openMu.Lock() })
-		verified := n.start(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		n := c.Nodes[2]
+		n.Cut = true
+		openMu := firstPartition(n.Lab).Queue().OpenMu()
+		n.Call(func(*engine.Core) { openMu.Lock() })
+		verified := n.Start(func(e *engine.Core) {
 			err := e.Replica(1).Verify()
 			require.ErrorIs(t, err, engine.ErrClosed)
 		})
-		require.ErrorIs(t, n.fillWith(func(request entry.Entry, _ []byte) {
+		require.ErrorIs(t, fillWith(n, func(request entry.Entry, _ []byte) {
 			require.Equal(t, entry.AskVersion, request.Kind)
-			e := n.engine
-			envOf(e).Sleep(time.Second)
-			envOf(e).Go("close", func() { _ = e.Close() })
-			envOf(e).Sleep(time.Second)
+			e := n.Engine
+			e.Env().Sleep(time.Second)
+			e.Env().Go("close", func() { _ = e.Close() })
+			e.Env().Sleep(time.Second)
 			openMu.Unlock()
 		}), engine.ErrClosed)
 		verified()
@@ -2439,12 +2440,12 @@ func TestCloseEndsAFillAndAVerify(t *testing.T) {
 }
 
 func TestFillRejectsWrongReplies(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		n := c.nodes[2]
-		n.cut = true
-		n.call(func(e *core) {
-			topic, err := hostOf(e).Topic("t")
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		n := c.Nodes[2]
+		n.Cut = true
+		n.Call(func(e *engine.Core) {
+			topic, err := e.Shared().Host().Topic("t")
 			require.NoError(t, err)
 			r := topic.Partitions()[0].Replica()
 			replying := func(x entry.Entry) partition.FillSource {
@@ -2485,18 +2486,18 @@ func TestFillRejectsWrongReplies(t *testing.T) {
 // R3: a checkpoint may wait for its runs for many ticks. Until then the files lack the ledger's
 // state, and the partition must not be closed as idle.
 func TestWaitingCheckpointIsNotSaved(t *testing.T) {
-	inTrio(t, tiny, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		n := c.leader
-		n.send(delayed(1, time.Hour)...)
-		c.sleep(time.Second)
-		p, chunks := n.first(), 0
-		c.onPropose = func() error {
+	enginetest.RunTrio(t, enginetest.TinyLedger, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		n := c.Leader
+		send(n, enginetest.Delayed(1, time.Hour)...)
+		c.Sleep(time.Second)
+		p, chunks := firstPartition(n.Lab), 0
+		c.OnPropose = func() error {
 			if p.Replica().Tenure().Load().Waiting() == nil {
 				return nil
 			}
 			chunks++
-			n.always(func(r routing.Replica) { require.NoError(t, r.Sync()) })
+			n.EachReplica(func(r routing.Replica) { require.NoError(t, r.Sync()) })
 			return p.Replica().Locked(func() error {
 				p.Queue().Mu().Lock()
 				defer p.Queue().Mu().Unlock()
@@ -2504,69 +2505,69 @@ func TestWaitingCheckpointIsNotSaved(t *testing.T) {
 				return nil
 			})
 		}
-		n.m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Only: contains(ledger.JournalName + "-")})
-		n.send(delayed(50, time.Hour)...)
-		c.sleep(2 * time.Second)
+		n.Machine.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Only: enginetest.Contains(ledger.JournalName + "-")})
+		send(n, enginetest.Delayed(50, time.Hour)...)
+		c.Sleep(2 * time.Second)
 		require.Zero(t, chunks)
-		n.m.ClearFaults()
-		c.sleep(2 * time.Second)
+		n.Machine.ClearFaults()
+		c.Sleep(2 * time.Second)
 		require.Positive(t, chunks)
 	})
 }
 
 // Nothing that a node does for a partition that it only follows waits for that partition's disk.
 func TestBusyFollowerDelaysNobody(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "a")
-		c.sleep(3 * time.Second)
-		n := c.nodes[1]
-		v := n.partition().View()
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "a")
+		c.Sleep(3 * time.Second)
+		n := c.Nodes[1]
+		v := firstPartition(n.Lab).View()
 		require.True(t, v.Open, "it is not idle")
 		require.Zero(t, v.Term)
-		require.EqualValues(t, c.term, c.leader.partition().View().Term)
+		require.EqualValues(t, c.Term, firstPartition(c.Leader.Lab).View().Term)
 
-		n.start(func(*core) { n.holdOpenMu(time.Minute) })
-		c.sleep(time.Second)
-		start := c.w.Now()
-		n.topic(engine.TopicSpec{Name: "other"})
-		n.call(func(e *core) {
-			_, err := e.LogAt(n.partition().Address())
+		n.Start(func(*engine.Core) { holdOpenMu(n.Lab, time.Minute) })
+		c.Sleep(time.Second)
+		start := c.World.Now()
+		n.CreateTopic(engine.TopicSpec{Name: "other"})
+		n.Call(func(e *engine.Core) {
+			_, err := e.LogAt(firstPartition(n.Lab).Address())
 			require.ErrorIs(t, err, private.ErrElsewhere)
 			_, err = e.Stats("t")
 			require.NoError(t, err)
 		})
-		require.Less(t, n.since(start), time.Second)
+		require.Less(t, n.Since(start), time.Second)
 	})
 }
 
 // A purge overtakes a fill's read and an Apply. Neither is an error for the group.
 func TestPurgeOvertakesAGroup(t *testing.T) {
-	inTrio(t, engine.Options{CacheBytes: 1, SegmentBytes: 4096}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", strings.Repeat("a", 4096)) // a sealed segment is read from the disk
-		c.agree("t")
-		c.leader.produce("t", "b")
-		c.compact()
-		n := c.nodes[1]
-		n.m.CrashProcess()
-		n.cut = true
-		n.up()
-		ask := n.partition().Replica().Entry(entry.AskRecords, 0).Encode(0)
-		n.start(func(*core) { n.holdOpenMu(3 * time.Second) })
-		c.sleep(trioStep)
-		served := n.start(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{CacheBytes: 1, SegmentBytes: 4096}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", strings.Repeat("a", 4096)) // a sealed segment is read from the disk
+		agree(c, "t")
+		c.Leader.Produce("t", "b")
+		compact(c)
+		n := c.Nodes[1]
+		n.Machine.CrashProcess()
+		n.Cut = true
+		n.Up()
+		ask := firstPartition(n.Lab).Replica().Entry(entry.AskRecords, 0).Encode(0)
+		n.Start(func(*engine.Core) { holdOpenMu(n.Lab, 3*time.Second) })
+		c.Sleep(enginetest.TrioStep)
+		served := n.Start(func(e *engine.Core) {
 			b, err := e.Replica(1).Serve(ask)
 			require.NoError(t, err)
 			reply, err := entry.ParseAll(b)
 			require.NoError(t, err)
 			require.Equal(t, entry.ReplyVersion, reply[0].Kind)
 		})
-		c.leader.purge("t")
-		n.call(func(e *core) {
-			n.store.Publish(c.meta)
-			envOf(e).Sleep(time.Second)
-			require.NoError(t, e.Replica(1).Apply([][]byte{c.log[0].Entry}, 0, routing.UnknownClock))
+		c.Leader.PurgeTopic("t")
+		n.Call(func(e *engine.Core) {
+			n.Store.Publish(c.Meta)
+			e.Env().Sleep(time.Second)
+			require.NoError(t, e.Replica(1).Apply([][]byte{c.Log[0].Entry}, 0, routing.UnknownClock))
 		})
 		served()
 	})
@@ -2574,23 +2575,23 @@ func TestPurgeOvertakesAGroup(t *testing.T) {
 
 // A follower has no ledger, but shares out the memory for IDs too, and again once a log has closed.
 func TestFollowerKeepsToTheDedupBudget(t *testing.T) {
-	inTrio(t, engine.Options{DedupEntries: 1024, IdleAfter: 5 * time.Second}, func(c *trio) {
+	enginetest.RunTrio(t, engine.Options{DedupEntries: 1024, IdleAfter: 5 * time.Second}, func(c *enginetest.Trio) {
 		spec := engine.TopicSpec{Name: "t", Partitions: 2, Tracked: true}
 		spec.Replicas = 3
-		c.leader.topic(spec)
+		c.Leader.CreateTopic(spec)
 		for p := range int32(2) {
-			messages := pinned(delayed(600, time.Hour), p)
+			messages := pinned(enginetest.Delayed(600, time.Hour), p)
 			for i := range messages {
 				messages[i].ID = fmt.Sprint(i)
 			}
-			c.leader.send(messages...)
+			send(c.Leader, messages...)
 		}
-		c.sleep(2 * time.Second)
-		limit := sharedOf(c.nodes[1].engine).Trackers().DedupLimit()
+		c.Sleep(2 * time.Second)
+		limit := c.Nodes[1].Engine.Shared().Trackers().DedupLimit()
 		require.EqualValues(t, 512, limit.Load())
 		for range 8 {
-			c.leader.send(pinned(delayed(1, 0), 0)...)
-			c.sleep(time.Second)
+			send(c.Leader, pinned(enginetest.Delayed(1, 0), 0)...)
+			c.Sleep(time.Second)
 		}
 		require.Greater(t, limit.Load(), int64(600))
 	})
@@ -2598,14 +2599,14 @@ func TestFollowerKeepsToTheDedupBudget(t *testing.T) {
 
 // Only the group's entries change a replica's journal, even at a shutdown that follows a crash.
 func TestStopLeavesAFollowersJournalAlone(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.withProgress()
-		n := c.nodes[1]
-		n.m.CrashProcess()
-		n.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: contains(ledger.JournalName)})
-		n.cut = true
-		n.up()
-		n.stop()
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		withProgress(c)
+		n := c.Nodes[1]
+		n.Machine.CrashProcess()
+		n.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: enginetest.Contains(ledger.JournalName)})
+		n.Cut = true
+		n.Up()
+		n.Stop()
 	})
 }
 
@@ -2613,131 +2614,134 @@ func TestStopLeavesAFollowersJournalAlone(t *testing.T) {
 // Its ledger would otherwise report a loss, although the group's log has the rest.
 func TestTornJournalOfAReplicaIsNoLoss(t *testing.T) {
 	for _, late := range []bool{false, true} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.withProgress()
-			n := c.nodes[1]
-			n.m.CrashProcess()
-			n.editPartition(editJournal(func(b []byte) []byte { return append(b, "torn"...) }))
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			withProgress(c)
+			n := c.Nodes[1]
+			n.Machine.CrashProcess()
+			n.EditPartition(editJournal(func(b []byte) []byte { return append(b, "torn"...) }))
 			if late {
-				n.hide(topicdir.ListDir + "/")
+				n.Hide(topicdir.ListDir + "/")
 			}
-			n.up()
-			c.elect(1).m.ClearFaults()
-			c.sleep(2 * topicdir.Retry)
-			require.Equal(t, []string{"left"}, c.drain("t"))
-			require.Empty(t, n.losses())
+			n.Up()
+			c.Elect(1).Machine.ClearFaults()
+			c.Sleep(2 * topicdir.Retry)
+			require.Equal(t, []string{"left"}, drain(c, "t"))
+			require.Empty(t, losses(n.Lab))
 		})
 	}
 }
 
 // unusedTerm fails the test if a partition begins to serve in it.
-type unusedTerm struct{ peerTerm }
+type unusedTerm struct {
+	routing.Term
+	t *testing.T
+}
 
-func (t unusedTerm) AheadMs() int64 { t.n.t.Error("a partition is served"); return 0 }
+func (u unusedTerm) AheadMs() int64 { u.t.Error("a partition is served"); return 0 }
 
 func TestLeadChecksAllPartitionsFirst(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
 		second := engine.TopicSpec{Name: "u", Partitions: metastore.Groups}
 		second.Replicas = 3
-		n := c.nodes[1]
-		n.topic(second)
-		n.hide("topics/u")
-		n.call(func(e *core) {
-			require.ErrorIs(t, e.Replica(1).Lead(unusedTerm{peerTerm{n, 1}}), syscall.EIO)
+		n := c.Nodes[1]
+		n.CreateTopic(second)
+		n.Hide("topics/u")
+		n.Call(func(e *engine.Core) {
+			require.ErrorIs(t, e.Replica(1).Lead(unusedTerm{n.Term(1), t}), syscall.EIO)
 		})
 	})
 }
 
 // Saved cursors outlast a failed handover, but not their term: another leader may have moved them.
 func TestSavedCursorsLastForTheirTerm(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.withProgress()
-		n := c.leader
-		saved := func() bool { _, ok := n.partition().SavedCursor(metastore.Link{}); return ok }
-		n.call(func(e *core) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		withProgress(c)
+		n := c.Leader
+		saved := func() bool { _, ok := firstPartition(n.Lab).SavedCursor(metastore.Link{}); return ok }
+		n.Call(func(e *engine.Core) {
 			for range 2 {
 				e.Replica(1).StepDown()
 			}
 			require.False(t, saved())
-			require.NoError(t, e.Replica(1).Lead(peerTerm{n, 1}))
+			require.NoError(t, e.Replica(1).Lead(n.Term(1)))
 			require.True(t, saved())
 		})
-		c.elect(1)
-		c.elect(0)
+		c.Elect(1)
+		c.Elect(0)
 		require.False(t, saved())
 	})
 }
 
 // A message that may go anywhere stays with a partition that is led here.
 func TestKeylessMessagePrefersALedPartition(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
 		spec := engine.TopicSpec{Name: "t", Partitions: 2}
 		spec.Replicas = 3
-		c.leader.topic(spec)
-		c.failing = c.meta.Placement("t").Of(0).Group
-		c.leader.call(func(e *core) { e.Replica(c.failing).StepDown() })
-		c.leader.produce("t", "a", "b")
+		c.Leader.CreateTopic(spec)
+		c.Failing = c.Meta.Placement("t").Of(0).Group
+		c.Leader.Call(func(e *engine.Core) { e.Replica(c.Failing).StepDown() })
+		c.Leader.Produce("t", "a", "b")
 	})
 }
 
 // A leader that reopens an idle ledger takes the time in it for its own, and not an inherited one.
 func TestReopenedLedgerOfALeaderKeepsItsClock(t *testing.T) {
-	inTrio(t, engine.Options{IdleAfter: time.Second}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		c.sleep(20 * time.Second)
-		n := c.leader
-		n.produce("t", "a")
-		c.sleep(5 * time.Second)
-		require.False(t, n.partition().View().Open)
-		n.stats()
-		require.InDelta(t, 5000, n.partition().View().OverdueMs, 1000)
+	enginetest.RunTrio(t, engine.Options{IdleAfter: time.Second}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		c.Sleep(20 * time.Second)
+		n := c.Leader
+		n.Produce("t", "a")
+		c.Sleep(5 * time.Second)
+		require.False(t, firstPartition(n.Lab).View().Open)
+		n.Stats()
+		require.InDelta(t, 5000, firstPartition(n.Lab).View().OverdueMs, 1000)
 	})
 }
 
 // A leader's acks and failures reach its files only through the group's log, like a follower's.
 func TestLeaderWritesNoStateOfItsOwn(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true, DeleteAcked: true})
-		n := c.leader
-		n.send(delayed(1, 0)...)
-		d := n.mustConsume("t")
-		n.cut = true
-		require.NoError(t, n.ack(d))
-		c.sleep(3 * partition.SweepInterval)
-		n.cut = false
-		n.send(delayed(1, 0)...)
-		n.apply(n.mustConsume("t"), nackForHour)
-		n.cut = true
-		n.call(func(e *core) { _ = e.Close() })
-		require.Empty(t, n.reported(func(v engine.Event) bool {
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true, DeleteAcked: true})
+		n := c.Leader
+		send(n, enginetest.Delayed(1, 0)...)
+		d := n.MustConsume("t")
+		n.Cut = true
+		require.NoError(t, n.Ack(d))
+		c.Sleep(3 * partition.SweepInterval)
+		n.Cut = false
+		send(n, enginetest.Delayed(1, 0)...)
+		n.Apply(n.MustConsume("t"), nackForHour)
+		n.Cut = true
+		n.Call(func(e *engine.Core) { _ = e.Close() })
+		require.Empty(t, n.Reported(func(v engine.Event) bool {
 			consumer, _ := v.(event.Consumer)
 			_, written := consumer.Event.(committer.WindowWritten)
 			return written
 		}))
-		require.Zero(t, count[event.LedgerWritten](n.lab))
+		require.Zero(t, enginetest.Count[event.LedgerWritten](n.Lab))
 	})
 }
 
 // A leader's table of IDs counts once towards DedupEntries, like a follower's.
 func TestLeaderAndFollowerRememberAsMany(t *testing.T) {
-	inTrio(t, engine.Options{DedupEntries: 1024}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true})
+	enginetest.RunTrio(t, engine.Options{DedupEntries: 1024}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
 		var messages []engine.Message
 		for i := range 1000 {
 			messages = append(messages, withID(fmt.Sprint(i), i))
 		}
-		c.leader.send(messages...)
-		c.sleep(time.Second)
-		require.Empty(t, c.leader.dedupLimits())
+		send(c.Leader, messages...)
+		c.Sleep(time.Second)
+		require.Empty(t, dedupLimits(c.Leader.Lab))
 	})
 }
 
 // R5: damage that a consume meets is repaired from another copy.
 func TestConsumeAsksForARepair(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.call(func(*core) { _ = c.leader.first().NoteOutcome(segment.ErrHole) })
-		require.Equal(t, 1, c.leader.repairs)
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Call(func(*engine.Core) { _ = firstPartition(c.Leader.Lab).NoteOutcome(segment.ErrHole) })
+		require.Equal(t, 1, c.Leader.Repairs)
 	})
 }

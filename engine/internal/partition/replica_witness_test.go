@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/engine/internal/entry"
 	"narad/engine/routing"
+	"narad/sim/enginetest"
 )
 
 // R8: the entry gives a stored offset to another message, as a leader with a short copy would.
@@ -17,14 +18,14 @@ func TestFollowerChecksWhatItSkips(t *testing.T) {
 		"payload": func(b []byte) { b[len(b)-1]++ },
 		"time":    func(b []byte) { entry.Place(b, 0, 1) },
 	} {
-		inTrio(t, engine.Options{}, func(c *trio) {
-			c.topic(engine.TopicSpec{Name: "t"})
-			c.leader.produce("t", "a")
-			c.agree("t")
-			n, stored := c.nodes[1], c.log[0]
-			n.cut = true
+		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+			c.CreateTopic(engine.TopicSpec{Name: "t"})
+			c.Leader.Produce("t", "a")
+			agree(c, "t")
+			n, stored := c.Nodes[1], c.Log[0]
+			n.Cut = true
 			apply := func() (err error) {
-				n.call(func(e *core) {
+				n.Call(func(e *engine.Core) {
 					err = e.Replica(stored.Group).Apply([][]byte{stored.Entry}, 1, routing.UnknownClock)
 				})
 				return err
@@ -37,21 +38,21 @@ func TestFollowerChecksWhatItSkips(t *testing.T) {
 }
 
 func TestWitnessForgetsOnlyEndedPartitions(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t"})
-		c.leader.produce("t", "a")
-		c.agree("t")
-		g := c.leader.partition().Replica().Group().Load()
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t"})
+		c.Leader.Produce("t", "a")
+		agree(c, "t")
+		g := firstPartition(c.Leader.Lab).Replica().Group().Load()
 		w := entry.ParseWitness(g.Witness())
-		require.Equal(t, map[uint64]entry.Extent{c.leader.partition().Identity(): {End: 1}}, w.Extents)
+		require.Equal(t, map[uint64]entry.Extent{firstPartition(c.Leader.Lab).Identity(): {End: 1}}, w.Extents)
 
-		w.Version, w.Extents[7] = c.meta.Sequence()+1, entry.Extent{End: 5} // the metastore is behind it
+		w.Version, w.Extents[7] = c.Meta.Sequence()+1, entry.Extent{End: 5} // the metastore is behind it
 		g.Expect(w.Encode())
-		c.sleep(2 * time.Second)
+		c.Sleep(2 * time.Second)
 		require.Equal(t, w, entry.ParseWitness(g.Witness()))
 
-		c.leader.call(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })
-		c.sleep(2 * time.Second)
+		c.Leader.Call(func(e *engine.Core) { require.NoError(t, e.DeleteTopic("t")) })
+		c.Sleep(2 * time.Second)
 		require.Nil(t, g.Witness())
 	})
 }
@@ -59,34 +60,34 @@ func TestWitnessForgetsOnlyEndedPartitions(t *testing.T) {
 // The entries of a faulty leader set the ledger's clock back. A witness that stayed ahead of them
 // would stop every replica.
 func TestWitnessFollowsTheLedgersClockBack(t *testing.T) {
-	inTrio(t, engine.Options{}, func(c *trio) {
-		c.topic(engine.TopicSpec{Name: "t", Tracked: true, Backoff: []time.Duration{time.Hour}})
-		n := c.nodes[1]
+	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
+		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true, Backoff: []time.Duration{time.Hour}})
+		n := c.Nodes[1]
 		witnessedMs := func() int64 {
-			p := n.partition()
+			p := firstPartition(n.Lab)
 			return entry.ParseWitness(p.Replica().Group().Load().Witness()).Extents[p.Identity()].LedgerMs
 		}
 		fail := func() {
-			c.leader.produce("t", "a")
-			d := c.leader.mustConsume("t")
-			c.leader.call(func(e *core) { require.NoError(t, e.Nack("t", d.Handle)) })
-			c.agree("t")
+			c.Leader.Produce("t", "a")
+			d := c.Leader.MustConsume("t")
+			c.Leader.Call(func(e *engine.Core) { require.NoError(t, e.Nack("t", d.Handle)) })
+			agree(c, "t")
 		}
 		fail()
 		var early [][]byte
-		for _, stored := range c.log {
+		for _, stored := range c.Log {
 			early = append(early, stored.Entry)
 		}
 		earlyMs := witnessedMs()
 		fail()
 		require.Greater(t, witnessedMs(), earlyMs)
 
-		n.cut = true
-		n.call(func(e *core) {
-			last := uint64(len(c.log) + len(early))
-			require.NoError(t, e.Replica(c.log[0].Group).Apply(early, last, routing.UnknownClock))
+		n.Cut = true
+		n.Call(func(e *engine.Core) {
+			last := uint64(len(c.Log) + len(early))
+			require.NoError(t, e.Replica(c.Log[0].Group).Apply(early, last, routing.UnknownClock))
 		})
 		require.Equal(t, earlyMs, witnessedMs())
-		n.files("t") // it still opens
+		files(n, "t") // it still opens
 	})
 }

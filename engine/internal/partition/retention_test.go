@@ -20,6 +20,7 @@ import (
 	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 func isOpening(v engine.Event) bool {
@@ -33,27 +34,27 @@ func isOpening(v engine.Event) bool {
 // step, which is reported once and survives a crash.
 func TestRetentionOnAQuietTopic(t *testing.T) {
 	for _, stop := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
-		inHours(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(hourly(time.Minute))
-			start := l.w.Now()
-			l.produce("t", "a", "b", "c")
-			d := l.mustConsume("t") // a stays leased until it is removed
-			l.sleep(time.Hour - l.since(start) - time.Second)
-			require.Empty(t, l.reported(isRemoval))
-			l.call(func(e *core) {
+		enginetest.RunForHours(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(enginetest.HourlySpec(time.Minute))
+			start := l.World.Now()
+			l.Produce("t", "a", "b", "c")
+			d := l.MustConsume("t") // a stays leased until it is removed
+			l.Sleep(time.Hour - l.Since(start) - time.Second)
+			require.Empty(t, l.Reported(isRemoval))
+			l.Call(func(e *engine.Core) {
 				_, err := e.Replay("t", 0, 0)
 				require.NoError(t, err)
 			})
 			// Wait until the last record is an hour old and a round has passed.
-			l.sleep(62*time.Minute - l.since(start) + time.Hour/2)
+			l.Sleep(62*time.Minute - l.Since(start) + time.Hour/2)
 			require.Equal(t, []engine.Event{event.RetentionRemoved{
-				Key: engine.Key{Topic: "t", Partition: 0}, Incarnation: l.reported(isRemoval)[0].(event.RetentionRemoved).Incarnation, Segments: 1, Records: 3,
-				Bytes: l.reported(isRemoval)[0].(event.RetentionRemoved).Bytes, Oldest: 3,
-			}}, l.reported(isRemoval))
-			l.produce("t", "d", "e")
-			l.sleep(time.Second) // until they are committed
-			l.call(func(e *core) {
+				Key: engine.Key{Topic: "t", Partition: 0}, Incarnation: l.Reported(isRemoval)[0].(event.RetentionRemoved).Incarnation, Segments: 1, Records: 3,
+				Bytes: l.Reported(isRemoval)[0].(event.RetentionRemoved).Bytes, Oldest: 3,
+			}}, l.Reported(isRemoval))
+			l.Produce("t", "d", "e")
+			l.Sleep(time.Second) // until they are committed
+			l.Call(func(e *engine.Core) {
 				for offset := range int64(3) {
 					_, err := e.Replay("t", 0, offset)
 					require.ErrorIs(t, err, engine.ErrOffsetGone)
@@ -61,32 +62,32 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 				_, err := e.Replay("t", 0, 3)
 				require.NoError(t, err)
 			})
-			require.Empty(t, l.reported(isJump))
-			next := l.mustConsume("t")
+			require.Empty(t, l.Reported(isJump))
+			next := l.MustConsume("t")
 			require.Equal(t, "d", string(next.Payload))
 			require.Equal(t, int64(3), next.Offset)
-			require.Equal(t, []engine.Event{event.FrontierJumped{Key: engine.Key{Topic: "t", Partition: 0}, From: -1, Oldest: 3}}, l.reported(isJump))
-			require.ErrorIs(t, l.ack(d), engine.ErrLeaseGone)
+			require.Equal(t, []engine.Event{event.FrontierJumped{Key: engine.Key{Topic: "t", Partition: 0}, From: -1, Oldest: 3}}, l.Reported(isJump))
+			require.ErrorIs(t, l.Ack(d), engine.ErrLeaseGone)
 
-			l.sleep(3 * time.Second) // the committer writes the jump like an ack
+			l.Sleep(3 * time.Second) // the committer writes the jump like an ack
 			if stop == sim.PowerFailure {
-				l.m.PowerLoss()
+				l.Machine.PowerLoss()
 			} else {
-				l.m.CrashProcess()
+				l.Machine.CrashProcess()
 			}
-			l.mustBoot()
-			l.events = nil
-			again := l.mustConsume("t")
+			l.MustBoot()
+			l.Events = nil
+			again := l.MustConsume("t")
 			require.Equal(t, int64(3), again.Offset)
-			require.Empty(t, l.reported(isJump), "the jump was persisted")
-			require.NoError(t, l.ack(again))
-			require.NoError(t, l.ack(l.mustConsume("t")))
-			l.sleep(2 * time.Hour)
-			_, err := l.consume("t", 0)
+			require.Empty(t, l.Reported(isJump), "the jump was persisted")
+			require.NoError(t, l.Ack(again))
+			require.NoError(t, l.Ack(l.MustConsume("t")))
+			l.Sleep(2 * time.Hour)
+			_, err := l.Consume("t", 0)
 			require.ErrorIs(t, err, engine.ErrEmpty)
-			require.Equal(t, int64(5), l.oldest(), "acked messages go as well")
-			l.produce("t", "f")
-			require.Equal(t, int64(5), l.mustConsume("t").Offset, "offsets never restart")
+			require.Equal(t, int64(5), l.Oldest(), "acked messages go as well")
+			l.Produce("t", "f")
+			require.Equal(t, int64(5), l.MustConsume("t").Offset, "offsets never restart")
 		})
 	}
 }
@@ -95,16 +96,16 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 // remains after two.
 func TestRetentionUnderTraffic(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
-	inHours(t, func(l *lab) {
-		require.NoError(t, l.boot(engine.Options{SegmentBytes: 4096}))
-		l.topic(hourly(time.Minute))
+	enginetest.RunForHours(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{SegmentBytes: 4096}))
+		l.CreateTopic(enginetest.HourlySpec(time.Minute))
 		var written []env.Instant
 		for range 200 {
-			l.produce("t", string(make([]byte, 500)))
-			written = append(written, l.w.Now())
-			l.sleep(90 * time.Second)
-			oldest := l.oldest()
-			now := l.w.Now()
+			l.Produce("t", string(make([]byte, 500)))
+			written = append(written, l.World.Now())
+			l.Sleep(90 * time.Second)
+			oldest := l.Oldest()
+			now := l.World.Now()
 			if oldest > 0 {
 				require.GreaterOrEqual(t, now.Sub(written[oldest-1]), time.Hour)
 			}
@@ -112,20 +113,20 @@ func TestRetentionUnderTraffic(t *testing.T) {
 				require.LessOrEqual(t, now.Sub(written[oldest]), 2*time.Hour+2*time.Minute)
 			}
 		}
-		require.Greater(t, len(l.reported(isRemoval)), 10)
+		require.Greater(t, len(l.Reported(isRemoval)), 10)
 	})
 }
 
 // RET-10: without a retention, nothing is removed.
 func TestRetentionZeroKeepsEverything(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // simulates many hours
-	inHours(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(time.Minute))
-		l.produce("t", "a")
-		l.sleep(8 * time.Hour)
-		require.Zero(t, l.oldest())
-		require.Equal(t, "a", string(l.mustConsume("t").Payload))
+	enginetest.RunForHours(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(time.Minute))
+		l.Produce("t", "a")
+		l.Sleep(8 * time.Hour)
+		require.Zero(t, l.Oldest())
+		require.Equal(t, "a", string(l.MustConsume("t").Payload))
 	})
 }
 
@@ -139,47 +140,47 @@ func TestRetentionOfClosedPartitions(t *testing.T) {
 		return ok && closed
 	}
 	for _, restart := range []bool{false, true} {
-		inHours(t, func(l *lab) {
+		enginetest.RunForHours(t, func(l *enginetest.Lab) {
 			o := engine.Options{IdleAfter: 10 * time.Second}
-			require.NoError(t, l.boot(o))
-			spec := hourly(time.Second)
+			require.NoError(t, l.Boot(o))
+			spec := enginetest.HourlySpec(time.Second)
 			spec.Partitions = 3
-			l.topic(spec)
-			l.produce("t", "a", "b") // in two of three partitions
-			l.sleep(time.Minute)
-			require.Len(t, l.reported(isClosing), 2)
+			l.CreateTopic(spec)
+			l.Produce("t", "a", "b") // in two of three partitions
+			l.Sleep(time.Minute)
+			require.Len(t, l.Reported(isClosing), 2)
 			if restart {
-				l.close()
-				require.NoError(t, l.boot(o))
+				l.Close()
+				require.NoError(t, l.Boot(o))
 			}
-			l.events = nil
-			l.sleep(58 * time.Minute)
-			require.Empty(t, l.reported(isOpening))
-			l.sleep(7 * time.Minute)
-			require.Len(t, l.reported(isOpening), 2)
-			require.Len(t, l.reported(isClosing), 2)
-			require.Len(t, l.reported(isRemoval), 2)
-			l.sleep(4 * time.Hour)
-			require.Len(t, l.reported(isOpening), 2, "an empty log is left alone")
-			l.produce("t", "c")
-			l.sleep(time.Minute)
-			require.Len(t, l.reported(isClosing), 3)
-			l.sleep(time.Hour + 6*time.Minute)
-			require.Len(t, l.reported(isRemoval), 3)
+			l.Events = nil
+			l.Sleep(58 * time.Minute)
+			require.Empty(t, l.Reported(isOpening))
+			l.Sleep(7 * time.Minute)
+			require.Len(t, l.Reported(isOpening), 2)
+			require.Len(t, l.Reported(isClosing), 2)
+			require.Len(t, l.Reported(isRemoval), 2)
+			l.Sleep(4 * time.Hour)
+			require.Len(t, l.Reported(isOpening), 2, "an empty log is left alone")
+			l.Produce("t", "c")
+			l.Sleep(time.Minute)
+			require.Len(t, l.Reported(isClosing), 3)
+			l.Sleep(time.Hour + 6*time.Minute)
+			require.Len(t, l.Reported(isRemoval), 3)
 		})
 	}
 }
 
 // closedLog gives the topic t a closed log with one message, which a cutoff of allExpired removes.
-func (l *lab) closedLog() *partition.Partition {
-	l.mustBoot()
-	l.topic(hourly(time.Hour))
-	l.produce("t", "a")
-	l.sleep(time.Second) // or the next process would open the log to dispatch it
-	l.close()
-	l.mustBoot()
-	l.sleep(time.Second)
-	return l.partition()
+func closedLog(l *enginetest.Lab) *partition.Partition {
+	l.MustBoot()
+	l.CreateTopic(enginetest.HourlySpec(time.Hour))
+	l.Produce("t", "a")
+	l.Sleep(time.Second) // or the next process would open the log to dispatch it
+	l.Close()
+	l.MustBoot()
+	l.Sleep(time.Second)
+	return firstPartition(l)
 }
 
 const allExpired = math.MaxInt64 / 2
@@ -188,19 +189,19 @@ const allExpired = math.MaxInt64 / 2
 func TestRetentionRecoversFromEveryFault(t *testing.T) {
 	for call, injected := 1, true; injected; call++ {
 		for _, open := range []bool{false, true} {
-			inWorld(t, func(l *lab) {
-				p := l.closedLog()
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				p := closedLog(l)
 				if open {
-					l.oldest()
+					l.Oldest()
 				}
-				l.m.ArmFault(sim.FailRetryable, sim.OpAny, "", call)
-				l.call(func(*core) { p.Retain(allExpired, true) })
+				l.Machine.ArmFault(sim.FailRetryable, sim.OpAny, "", call)
+				l.Call(func(*engine.Core) { p.Retain(allExpired, true) })
 				if !open { // which takes more calls
-					injected = l.m.Armed() == 0
+					injected = l.Machine.Armed() == 0
 				}
-				l.m.ClearFaults()
-				l.call(func(*core) { p.Retain(allExpired, true) })
-				require.EqualValues(t, 1, l.oldest(), "call %d", call)
+				l.Machine.ClearFaults()
+				l.Call(func(*engine.Core) { p.Retain(allExpired, true) })
+				require.EqualValues(t, 1, l.Oldest(), "call %d", call)
 			})
 		}
 	}
@@ -208,32 +209,32 @@ func TestRetentionRecoversFromEveryFault(t *testing.T) {
 
 // Other tasks may use, close or retire a partition between the steps of a round.
 func TestRetentionYieldsToOtherTasks(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		p := l.closedLog()
-		released := l.start(func(*core) { l.holdOpenMu(time.Second) })
-		l.sleep(time.Millisecond)
-		l.call(func(*core) { require.False(t, p.Retain(allExpired, true), "it is in use") })
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		p := closedLog(l)
+		released := l.Start(func(*engine.Core) { holdOpenMu(l, time.Second) })
+		l.Sleep(time.Millisecond)
+		l.Call(func(*engine.Core) { require.False(t, p.Retain(allExpired, true), "it is in use") })
 		released()
-		l.call(func(e *core) {
+		l.Call(func(e *engine.Core) {
 			require.False(t, p.Retain(allExpired, false), "it waits for a cold round")
-			p.Stamp(envOf(e).Now().Add(time.Second))
+			p.Stamp(e.Env().Now().Add(time.Second))
 			require.True(t, p.RetainClosed(allExpired))
 			require.EqualValues(t, partition.UnknownExpiry, p.Expiry().Load(), "the open log may get records")
 			require.False(t, p.RetainClosed(allExpired))
 			require.EqualValues(t, partition.UnknownExpiry, p.Expiry().Load())
 		})
-		l.produce("t", "b")
-		l.mustConsume("t")
-		l.sleep(2 * time.Second)
-		l.call(func(e *core) {
+		l.Produce("t", "b")
+		l.MustConsume("t")
+		l.Sleep(2 * time.Second)
+		l.Call(func(e *engine.Core) {
 			log := p.Log()
-			require.False(t, p.CloseUnused(log, envOf(e).Now()), "it has a lease")
+			require.False(t, p.CloseUnused(log, e.Env().Now()), "it has a lease")
 			require.NoError(t, e.DeleteTopic("t"))
 			_, err := p.RetainLog(log, allExpired)
 			require.ErrorIs(t, err, segment.ErrClosed)
 			require.False(t, p.RetainClosed(allExpired))
 		})
-		require.Zero(t, count[event.RetentionFailed](l))
+		require.Zero(t, enginetest.Count[event.RetentionFailed](l))
 	})
 }
 
@@ -242,24 +243,24 @@ func TestRetentionWithClockJumps(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // simulates many hours
 	for _, jump := range []time.Duration{time.Hour, 10 * time.Hour, -time.Hour} {
 		for _, cold := range []bool{false, true} {
-			inHours(t, func(l *lab) {
+			enginetest.RunForHours(t, func(l *enginetest.Lab) {
 				o := engine.Options{}
 				if cold {
 					o.IdleAfter = 10 * time.Second
 				}
-				require.NoError(t, l.boot(o))
-				l.topic(hourly(time.Second))
-				start := l.w.Now()
-				l.produce("t", "a")
-				l.sleep(10 * time.Minute)
-				l.m.JumpWall(jump)
-				l.sleep(10 * time.Second)
-				l.produce("t", "b") // stamped after the jump
-				l.sleep(time.Hour - l.since(start) - time.Second)
-				require.Empty(t, l.reported(isRemoval))
-				l.sleep(2*time.Hour + 15*time.Minute + max(0, -jump) - l.since(start))
-				require.NotEmpty(t, l.reported(isRemoval))
-				require.Equal(t, int64(2), l.oldest())
+				require.NoError(t, l.Boot(o))
+				l.CreateTopic(enginetest.HourlySpec(time.Second))
+				start := l.World.Now()
+				l.Produce("t", "a")
+				l.Sleep(10 * time.Minute)
+				l.Machine.JumpWall(jump)
+				l.Sleep(10 * time.Second)
+				l.Produce("t", "b") // stamped after the jump
+				l.Sleep(time.Hour - l.Since(start) - time.Second)
+				require.Empty(t, l.Reported(isRemoval))
+				l.Sleep(2*time.Hour + 15*time.Minute + max(0, -jump) - l.Since(start))
+				require.NotEmpty(t, l.Reported(isRemoval))
+				require.Equal(t, int64(2), l.Oldest())
 			})
 		}
 	}
@@ -268,44 +269,44 @@ func TestRetentionWithClockJumps(t *testing.T) {
 // A changed retention takes effect in the next round.
 func TestRetentionAltered(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // simulates many hours
-	inHours(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(time.Minute))
-		l.produce("t", "a")
-		l.sleep(10 * time.Hour)
-		require.Zero(t, l.oldest())
+	enginetest.RunForHours(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(time.Minute))
+		l.Produce("t", "a")
+		l.Sleep(10 * time.Hour)
+		require.Zero(t, l.Oldest())
 		alter := func(hours int64) error {
 			var err error
-			l.call(func(e *core) {
+			l.Call(func(e *engine.Core) {
 				ms := hours * 3_600_000
 				_, err = e.AlterTopic("t", engine.TopicPatch{Retention: new(time.Duration(ms) * time.Millisecond)})
 			})
 			return err
 		}
 		require.NoError(t, alter(20))
-		l.sleep(time.Hour)
-		require.Zero(t, l.oldest())
+		l.Sleep(time.Hour)
+		require.Zero(t, l.Oldest())
 		require.NoError(t, alter(2))
-		l.sleep(2 * time.Minute)
-		require.Equal(t, int64(1), l.oldest())
+		l.Sleep(2 * time.Minute)
+		require.Equal(t, int64(1), l.Oldest())
 	})
 }
 
 // INF-34: a consumer racing with retention gets either the record or the next remaining one.
 func TestRetentionUnderConsumers(t *testing.T) {
-	inHours(t, func(l *lab) {
-		require.NoError(t, l.boot(engine.Options{SegmentBytes: 4096}))
-		l.topic(hourly(time.Hour))
+	enginetest.RunForHours(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{SegmentBytes: 4096}))
+		l.CreateTopic(enginetest.HourlySpec(time.Hour))
 		for range 30 {
-			l.produce("t", string(make([]byte, 1000)))
-			l.sleep(time.Minute)
+			l.Produce("t", string(make([]byte, 1000)))
+			l.Sleep(time.Minute)
 		}
-		l.sleep(31*time.Minute + 30*time.Second)
+		l.Sleep(31*time.Minute + 30*time.Second)
 		got := map[int64]bool{}
 		for range 60 { // two consumers, while segments are removed one by one
 			waits := []func(){}
 			for range 2 {
-				waits = append(waits, l.start(func(e *core) {
+				waits = append(waits, l.Start(func(e *engine.Core) {
 					d, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 					if err != nil {
 						require.ErrorIs(t, err, engine.ErrEmpty)
@@ -318,7 +319,7 @@ func TestRetentionUnderConsumers(t *testing.T) {
 			for _, wait := range waits {
 				wait()
 			}
-			l.sleep(20 * time.Second)
+			l.Sleep(20 * time.Second)
 		}
 		require.NotEmpty(t, got)
 	})
@@ -326,18 +327,18 @@ func TestRetentionUnderConsumers(t *testing.T) {
 
 // New frames use the configured codec, and frames in other codecs stay readable.
 func TestCodecOption(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		text := fmt.Sprintf("%2000d", 1)
 		for i, codec := range []record.Codec{record.CodecNone, record.CodecZstd, record.CodecNone} {
-			require.NoError(t, l.boot(engine.Options{Codec: codec}))
+			require.NoError(t, l.Boot(engine.Options{Codec: codec}))
 			if i == 0 {
-				l.topic(one(time.Minute))
+				l.CreateTopic(enginetest.PlainSpec(time.Minute))
 			}
-			l.events = nil
-			l.produce("t", text)
-			l.sleep(time.Second)
+			l.Events = nil
+			l.Produce("t", text)
+			l.Sleep(time.Second)
 			size := int64(0)
-			for _, v := range l.events {
+			for _, v := range l.Events {
 				if log, ok := v.(event.Log); ok {
 					if c, ok := log.Event.(segment.Committed); ok {
 						size += c.Bytes
@@ -345,11 +346,11 @@ func TestCodecOption(t *testing.T) {
 				}
 			}
 			require.Equal(t, codec == record.CodecZstd, size < 200, "%d bytes", size)
-			l.close()
+			l.Close()
 		}
-		l.mustBoot()
+		l.MustBoot()
 		for range 3 {
-			require.Equal(t, text, string(l.mustConsume("t").Payload))
+			require.Equal(t, text, string(l.MustConsume("t").Payload))
 		}
 	})
 	require.ErrorIs(t, engine.Options{Codec: 2}.Validate(), engine.ErrInvalid)
@@ -362,10 +363,10 @@ func TestCodecOption(t *testing.T) {
 func TestRetentionClocksAndRestarts(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // simulates many hours
 	years := 56 * 365 * 24 * time.Hour
-	stops := map[string]func(l *lab){
-		"graceful": func(l *lab) { l.close() },
-		"kill":     func(l *lab) { l.m.CrashProcess() },
-		"power":    func(l *lab) { l.m.PowerLoss() },
+	stops := map[string]func(l *enginetest.Lab){
+		"graceful": func(l *enginetest.Lab) { l.Close() },
+		"kill":     func(l *enginetest.Lab) { l.Machine.CrashProcess() },
+		"power":    func(l *enginetest.Lab) { l.Machine.PowerLoss() },
 	}
 	clocks := map[string]struct{ up, down, later time.Duration }{
 		"set right while up":                  {up: 10 * time.Hour},
@@ -384,27 +385,27 @@ func TestRetentionClocksAndRestarts(t *testing.T) {
 			}
 			stop, c := stops[how], clocks[name]
 			t.Run(how+" "+name, func(t *testing.T) {
-				inHours(t, func(l *lab) {
-					require.NoError(t, l.boot(engine.Options{}))
-					l.topic(hourly(time.Second))
-					l.produce("t", "a")
-					start := l.w.Now()
-					l.sleep(time.Minute)
-					l.m.JumpWall(c.up)
-					l.sleep(5*time.Minute + 10*time.Second)
+				enginetest.RunForHours(t, func(l *enginetest.Lab) {
+					require.NoError(t, l.Boot(engine.Options{}))
+					l.CreateTopic(enginetest.HourlySpec(time.Second))
+					l.Produce("t", "a")
+					start := l.World.Now()
+					l.Sleep(time.Minute)
+					l.Machine.JumpWall(c.up)
+					l.Sleep(5*time.Minute + 10*time.Second)
 					stop(l)
-					l.m.JumpWall(c.down)
-					require.NoError(t, l.boot(engine.Options{}))
-					d, err := l.consume("t", time.Second)
+					l.Machine.JumpWall(c.down)
+					require.NoError(t, l.Boot(engine.Options{}))
+					d, err := l.Consume("t", time.Second)
 					require.NoError(t, err)
 					require.NotNil(t, d)
-					l.sleep(5 * time.Minute)
-					l.m.JumpWall(c.later)
-					l.produce("t", "b")
-					l.sleep(time.Hour - l.since(start) - 2*time.Second)
-					require.Empty(t, l.reported(isRemoval))
-					l.sleep(20 * time.Hour) // covers the largest backward jump
-					require.NotEmpty(t, l.reported(isRemoval))
+					l.Sleep(5 * time.Minute)
+					l.Machine.JumpWall(c.later)
+					l.Produce("t", "b")
+					l.Sleep(time.Hour - l.Since(start) - 2*time.Second)
+					require.Empty(t, l.Reported(isRemoval))
+					l.Sleep(20 * time.Hour) // covers the largest backward jump
+					require.NotEmpty(t, l.Reported(isRemoval))
 				})
 			})
 		}
@@ -413,44 +414,44 @@ func TestRetentionClocksAndRestarts(t *testing.T) {
 
 // A corrupt clock file makes no message look old, and is rewritten.
 func TestDamagedClockFile(t *testing.T) {
-	inHours(t, func(l *lab) {
-		require.NoError(t, l.boot(engine.Options{}))
-		l.topic(hourly(time.Second))
-		l.produce("t", "a")
-		l.sleep(10 * time.Minute)
-		l.close()
+	enginetest.RunForHours(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{}))
+		l.CreateTopic(enginetest.HourlySpec(time.Second))
+		l.Produce("t", "a")
+		l.Sleep(10 * time.Minute)
+		l.Close()
 		path := fmt.Sprint("data/", age.MarkName)
-		_, ino, err := l.m.Disk().Lookup(l.m.Disk().Root(), path)
+		_, ino, err := l.Machine.Disk().Lookup(l.Machine.Disk().Root(), path)
 		require.NoError(t, err)
-		err = l.m.Disk().WriteAt(ino, []byte("x"), 20)
+		err = l.Machine.Disk().WriteAt(ino, []byte("x"), 20)
 		require.NoError(t, err)
-		l.m.JumpWall(10 * time.Hour)
-		require.NoError(t, l.boot(engine.Options{}))
-		require.Equal(t, 1, count[event.ClockMarkIgnored](l))
-		require.NotNil(t, l.mustConsume("t"))
-		l.sleep(45 * time.Minute)
-		require.Empty(t, l.reported(isRemoval))
-		l.sleep(2 * time.Hour)
-		require.NotEmpty(t, l.reported(isRemoval))
+		l.Machine.JumpWall(10 * time.Hour)
+		require.NoError(t, l.Boot(engine.Options{}))
+		require.Equal(t, 1, enginetest.Count[event.ClockMarkIgnored](l))
+		require.NotNil(t, l.MustConsume("t"))
+		l.Sleep(45 * time.Minute)
+		require.Empty(t, l.Reported(isRemoval))
+		l.Sleep(2 * time.Hour)
+		require.NotEmpty(t, l.Reported(isRemoval))
 	})
 }
 
 // A commit that was admitted before a cold round may pick up the log that the round has opened.
 func TestColdRoundClosesNoLogUnderACommit(t *testing.T) {
 	for _, committing := range []bool{false, true} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(one(0))
-			l.into(0, []byte("old"))
-			stops["graceful"](l)
-			l.sleep(time.Second)
-			l.call(func(e *core) {
-				p := l.first()
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(enginetest.PlainSpec(0))
+			l.ProduceInto(0, []byte("old"))
+			enginetest.Restarts["graceful"](l)
+			l.Sleep(time.Second)
+			l.Call(func(e *engine.Core) {
+				p := firstPartition(l)
 				if committing {
 					require.NoError(t, p.BeginCommit(0))
 					defer p.EndCommit()
 				}
-				require.True(t, p.Retain(envOf(e).Wall().UnixMilli(), true))
+				require.True(t, p.Retain(e.Env().Wall().UnixMilli(), true))
 				log, _, _ := p.Opened()
 				require.Equal(t, committing, log != nil)
 			})
@@ -460,18 +461,18 @@ func TestColdRoundClosesNoLogUnderACommit(t *testing.T) {
 
 // A cold round counts the logs that it opens, and has a closed ledger count what it has lost.
 func TestColdRoundReportsWhatItRemoved(t *testing.T) {
-	inHours(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, Expire: true})
-		l.produce("t", "a")
-		l.sleep(time.Second)
-		stops["graceful"](l)
-		l.sleep(70 * time.Minute)
-		require.Len(t, l.reported(func(v engine.Event) bool {
+	enginetest.RunForHours(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, Expire: true})
+		l.Produce("t", "a")
+		l.Sleep(time.Second)
+		enginetest.Restarts["graceful"](l)
+		l.Sleep(70 * time.Minute)
+		require.Len(t, l.Reported(func(v engine.Event) bool {
 			run, ok := v.(event.RetentionRun)
 			return ok && run.Cold && run.Opened == 1
 		}), 1)
-		require.Contains(t, l.events, event.OpenExpired{Key: engine.Key{Topic: "t"}, Count: 1})
+		require.Contains(t, l.Events, event.OpenExpired{Key: engine.Key{Topic: "t"}, Count: 1})
 	})
 }
 
@@ -482,26 +483,26 @@ func TestFailedLogIsClosedBeforeTheNextUse(t *testing.T) {
 		"open":  func(p *partition.Partition) error { _, err := p.Open(); return err },
 		"close": (*partition.Partition).Close,
 	} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(one(0))
-			l.into(0, []byte("a"))
-			l.call(func(e *core) {
-				p, closing := l.first(), envOf(e).NewEvent()
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(enginetest.PlainSpec(0))
+			l.ProduceInto(0, []byte("a"))
+			l.Call(func(e *engine.Core) {
+				p, closing := firstPartition(l), e.Env().NewEvent()
 				failed, err := p.Open()
 				require.NoError(t, err)
-				l.m.Hold = func(point string) time.Duration {
+				l.Machine.Hold = func(point string) time.Duration {
 					if closing.IsSet() || point != "segment: closed, files still open" {
 						return 0
 					}
 					closing.Set()
 					return 2 * time.Second
 				}
-				envOf(e).NewGroup().Go("commit", func() { p.DropLog(failed) })
+				e.Env().NewGroup().Go("commit", func() { p.DropLog(failed) })
 				closing.Wait()
-				began := envOf(e).Now()
+				began := e.Env().Now()
 				require.NoError(t, use(p), name)
-				require.Greater(t, envOf(e).Now().Sub(began), time.Second, name)
+				require.Greater(t, e.Env().Now().Sub(began), time.Second, name)
 			})
 		})
 	}

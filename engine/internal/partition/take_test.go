@@ -12,25 +12,26 @@ import (
 	"narad/engine/private"
 	"narad/inflight"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 // Large messages are read largeReaders at a time, however many consumers there are.
 func TestLargeReadsTakeTurns(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		const rounds = 3
-		l.mustBoot()
-		l.topic(one(time.Hour))
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(time.Hour))
 		for range 1 + rounds*partition.LargeReaders {
-			l.into(0, make([]byte, partition.LargeMessage))
+			l.ProduceInto(0, make([]byte, partition.LargeMessage))
 		}
-		l.close()
-		l.mustBoot() // with an empty cache
-		l.mustConsume("t")
-		l.m.SetLatency(sim.Latency{Waits: 1_000_000, Read: sim.Range{Min: time.Second, Max: time.Second}})
-		start := l.w.Now()
+		l.Close()
+		l.MustBoot() // with an empty cache
+		l.MustConsume("t")
+		l.Machine.SetLatency(sim.Latency{Waits: 1_000_000, Read: sim.Range{Min: time.Second, Max: time.Second}})
+		start := l.World.Now()
 		var consumers []func()
 		for range rounds * partition.LargeReaders {
-			consumers = append(consumers, l.start(func(e *core) {
+			consumers = append(consumers, l.Start(func(e *engine.Core) {
 				d, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 				require.NoError(t, err)
 				require.Len(t, d.Payload, partition.LargeMessage)
@@ -39,32 +40,32 @@ func TestLargeReadsTakeTurns(t *testing.T) {
 		for _, wait := range consumers {
 			wait()
 		}
-		require.Equal(t, rounds*time.Second, l.since(start).Round(time.Second))
+		require.Equal(t, rounds*time.Second, l.Since(start).Round(time.Second))
 	})
 }
 
 // A lease that expires while its read waits for a turn is taken again, but not for ever.
 func TestTakeRetriesAnExpiredLease(t *testing.T) {
 	for expiries, want := range map[int]error{1: nil, partition.MaxAttempts: engine.ErrEmpty} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(one(time.Second))
-			l.into(0, make([]byte, partition.LargeMessage), []byte("a"))
-			require.NoError(t, l.ack(l.mustConsume("t")))
-			l.call(func(e *core) {
-				reads := sharedOf(e).LargeReads()
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(enginetest.PlainSpec(time.Second))
+			l.ProduceInto(0, make([]byte, partition.LargeMessage), []byte("a"))
+			require.NoError(t, l.Ack(l.MustConsume("t")))
+			l.Call(func(e *engine.Core) {
+				reads := e.Shared().LargeReads()
 				reads.SetLimit(1)
 				reads.Acquire()
-				envOf(e).Go("slow reader", func() {
+				e.Env().Go("slow reader", func() {
 					for i := range expiries {
 						if i > 0 {
 							reads.Acquire() // ahead of the next attempt
 						}
-						envOf(e).Sleep(2 * time.Second)
+						e.Env().Sleep(2 * time.Second)
 						reads.Release()
 					}
 				})
-				_, err := l.partition().Take(nil, new(partition.ScanClock), event.HandoutScan)
+				_, err := firstPartition(l).Take(nil, new(partition.ScanClock), event.HandoutScan)
 				require.ErrorIs(t, err, want)
 			})
 		})
@@ -73,29 +74,29 @@ func TestTakeRetriesAnExpiredLease(t *testing.T) {
 
 // Whoever holds the offset now reads it too, and would report the loss a second time.
 func TestEndedLeaseSkipsNothing(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(time.Minute))
-		l.produce("t", "a")
-		d := l.mustConsume("t")
-		l.call(func(*core) { l.partition().Skip(inflight.Lease{Nonce: d.Handle.Nonce + 1}, nil) })
-		require.Zero(t, count[event.CorruptSkipped](l))
-		require.NoError(t, l.ack(d))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(time.Minute))
+		l.Produce("t", "a")
+		d := l.MustConsume("t")
+		l.Call(func(*engine.Core) { firstPartition(l).Skip(inflight.Lease{Nonce: d.Handle.Nonce + 1}, nil) })
+		require.Zero(t, enginetest.Count[event.CorruptSkipped](l))
+		require.NoError(t, l.Ack(d))
 	})
 }
 
 // Large reads hold up neither small messages nor the pump, which serves all topics.
 func TestOnlyScansForLargeMessagesTakeTurns(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.into(0, []byte("a"), []byte("b"), make([]byte, partition.LargeMessage))
-		l.call(func(e *core) { sharedOf(e).LargeReads().SetLimit(0) })
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.ProduceInto(0, []byte("a"), []byte("b"), make([]byte, partition.LargeMessage))
+		l.Call(func(e *engine.Core) { e.Shared().LargeReads().SetLimit(0) })
 		for range 3 {
-			l.mustConsume("t")
+			l.MustConsume("t")
 		}
-		_, result := l.waiting(engine.AnyPartition, time.Second)
-		l.produce("t", "c")
+		_, result := l.StartConsume(engine.AnyPartition, time.Second)
+		l.Produce("t", "c")
 		_, err := result()
 		require.NoError(t, err)
 	})
@@ -104,18 +105,18 @@ func TestOnlyScansForLargeMessagesTakeTurns(t *testing.T) {
 // A scan goes on to the next partition after this error. With the old time, its lease there would
 // start in the past.
 func TestFailedRefillDiscardsTheScansTime(t *testing.T) { // INF-31
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(tiny))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.backlog()
-		l.close()
-		require.NoError(t, l.boot(tiny))
-		l.call(func(*core) {
-			log, err := l.first().Open()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		backlog(l)
+		l.Close()
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		l.Call(func(*engine.Core) {
+			log, err := firstPartition(l).Open()
 			require.NoError(t, err)
-			l.failReads(".log")
+			l.FailReads(".log")
 			var clock partition.ScanClock
-			_, err = l.first().Take(log, &clock, event.HandoutScan)
+			_, err = firstPartition(l).Take(log, &clock, event.HandoutScan)
 			require.Error(t, err)
 			require.Zero(t, clock)
 		})

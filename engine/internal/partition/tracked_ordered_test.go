@@ -16,96 +16,97 @@ import (
 	"narad/env/vfs"
 	"narad/internal/testutil/testsize"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 // ORD-12, ORD-13
 func TestKeysTakeTurns(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "dead", Partitions: 1, Ordered: true})
-		spec := orderedSpec
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "dead", Partitions: 1, Ordered: true})
+		spec := enginetest.OrderedSpec
 		spec.MaxDeliveries, spec.DeadLetterTopic = 5, "dead"
-		l.topic(spec)
-		l.send(keyed("a1", "a2", "b1", "a3", "a4")...)
-		ds := l.requireTurns("a1", "b1")
+		l.CreateTopic(spec)
+		l.ProduceBatch(enginetest.Keyed("a1", "a2", "b1", "a3", "a4")...)
+		ds := l.RequireTurns("a1", "b1")
 
-		l.close()
-		l.mustBoot()
-		l.requireTurns()
-		start := l.w.Now()
-		l.apply(ds[0], private.Action{Op: private.OpNackAfter, For: 5 * time.Second})
-		again := l.consumeAfter(start, 5*time.Second)
+		l.Close()
+		l.MustBoot()
+		l.RequireTurns()
+		start := l.World.Now()
+		l.Apply(ds[0], private.Action{Op: private.OpNackAfter, For: 5 * time.Second})
+		again := l.ConsumeAfter(start, 5*time.Second)
 		require.Equal(t, "a1", string(again.Payload))
-		require.NoError(t, l.ack(ds[1]))
+		require.NoError(t, l.Ack(ds[1]))
 
 		// An ack, a dead letter and a deletion each wake a waiting consumer at once.
 		d := again
 		for i, settle := range []func(){
-			func() { require.NoError(t, l.ack(d)) },
-			func() { l.apply(d, private.Action{Op: private.OpReject}) },
-			func() { require.NoError(t, l.deleteMessage(d)) },
+			func() { require.NoError(t, l.Ack(d)) },
+			func() { l.Apply(d, private.Action{Op: private.OpReject}) },
+			func() { require.NoError(t, l.DeleteMessage(d)) },
 		} {
-			_, result := l.waiting(engine.AnyPartition, 10*time.Second)
-			start = l.w.Now()
+			_, result := l.StartConsume(engine.AnyPartition, 10*time.Second)
+			start = l.World.Now()
 			settle()
 			next, err := result()
 			require.NoError(t, err)
 			require.Equal(t, fmt.Sprint("a", i+2), string(next.Payload))
-			require.Less(t, l.since(start), time.Second)
+			require.Less(t, l.Since(start), time.Second)
 			d = next
 		}
 
 		// A redrive goes to the end of the key's queue.
-		l.send(keyed("a5")...)
-		_, err := l.redrive(engine.RedriveRequest{Topic: "dead"})
+		l.ProduceBatch(enginetest.Keyed("a5")...)
+		_, err := l.Redrive(engine.RedriveRequest{Topic: "dead"})
 		require.NoError(t, err)
-		require.NoError(t, l.ack(d))
-		require.NoError(t, l.ack(l.requireTurns("a5")[0]))
-		l.requireTurns("a2")
+		require.NoError(t, l.Ack(d))
+		require.NoError(t, l.Ack(l.RequireTurns("a5")[0]))
+		l.RequireTurns("a2")
 	})
 }
 
 // ORD-12, ORD-13
 func TestSuccessorsDoNotHoldBackTheFirstMessage(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(orderedSpec)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.OrderedSpec)
 		successors := func() *private.ConsumeRequest { return &private.ConsumeRequest{Successors: true} }
-		l.send(keyed("a1", "b1")...)
-		l.sleep(time.Second)
-		l.send(keyed("a2", "a3", "a4")...) // the intake has not reached these
-		ds := l.requireBatch(successors(), "a1", "a2", "a3", "a4", "b1")
-		l.send(keyed("a5")...)
+		l.ProduceBatch(enginetest.Keyed("a1", "b1")...)
+		l.Sleep(time.Second)
+		l.ProduceBatch(enginetest.Keyed("a2", "a3", "a4")...) // the intake has not reached these
+		ds := l.RequireBatch(successors(), "a1", "a2", "a3", "a4", "b1")
+		l.ProduceBatch(enginetest.Keyed("a5")...)
 
-		require.NoError(t, l.deleteMessage(ds[1]))
-		require.NoError(t, l.changeVisibility(ds[2], 0))
-		l.requireBatch(successors())
-		require.NoError(t, l.deleteMessage(ds[2])) // although it is held
+		require.NoError(t, l.DeleteMessage(ds[1]))
+		require.NoError(t, changeVisibility(l, ds[2], 0))
+		l.RequireBatch(successors())
+		require.NoError(t, l.DeleteMessage(ds[2])) // although it is held
 
-		require.NoError(t, l.changeVisibility(ds[0], 0))
-		again := l.requireBatch(successors(), "a1")
-		require.NoError(t, l.changeVisibility(again[0], 0))
-		l.close()
-		l.mustBoot()
-		again = l.requireBatch(successors(), "a1")
-		require.NoError(t, l.deleteMessage(again[0]))
-		l.requireBatch(successors()) // a4 is still leased
+		require.NoError(t, changeVisibility(l, ds[0], 0))
+		again := l.RequireBatch(successors(), "a1")
+		require.NoError(t, changeVisibility(l, again[0], 0))
+		l.Close()
+		l.MustBoot()
+		again = l.RequireBatch(successors(), "a1")
+		require.NoError(t, l.DeleteMessage(again[0]))
+		l.RequireBatch(successors()) // a4 is still leased
 
-		require.NoError(t, l.changeVisibility(ds[3], 0))
-		l.requireBatch(successors(), "a4", "a5")
+		require.NoError(t, changeVisibility(l, ds[3], 0))
+		l.RequireBatch(successors(), "a4", "a5")
 	})
 }
 
 // ORD-12: a message whose predecessor's lease has expired during the read is not returned either.
 func TestSuccessorDoesNotOutliveItsPredecessor(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(orderedSpec)
-		l.send(keyed("a1", "a2")...)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.OrderedSpec)
+		l.ProduceBatch(enginetest.Keyed("a1", "a2")...)
 		reads := 0
-		l.requireBatch(&private.ConsumeRequest{Successors: true, Holding: func(int) {
+		l.RequireBatch(&private.ConsumeRequest{Successors: true, Holding: func(int) {
 			if reads++; reads <= 2 {
-				envOf(l.engine).Sleep(20 * time.Second)
+				l.Engine.Env().Sleep(20 * time.Second)
 			}
 		}}, "a1")
 	})
@@ -114,120 +115,120 @@ func TestSuccessorDoesNotOutliveItsPredecessor(t *testing.T) {
 // ORD-15
 func TestStuckKeyDelaysNoOther(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it sends 120,000 messages
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(orderedSpec)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.OrderedSpec)
 		backlog := make([]engine.Message, engine.MaxProduceBatch)
 		for i := range backlog {
-			backlog[i] = keyed("a")[0]
+			backlog[i] = enginetest.Keyed("a")[0]
 		}
 		send := func(batches int) {
 			for range batches {
-				l.send(backlog...)
+				l.ProduceBatch(backlog...)
 			}
 		}
 		blockers := func() (b []private.Blocker) {
-			l.call(func(e *core) { b = e.Blockers("t", 0) })
+			l.Call(func(e *engine.Core) { b = e.Blockers("t", 0) })
 			return b
 		}
-		l.send(keyed("a")...)
-		stuck := l.requireBatch(&private.ConsumeRequest{Visibility: time.Hour}, "a")[0]
+		l.ProduceBatch(enginetest.Keyed("a")...)
+		stuck := l.RequireBatch(&private.ConsumeRequest{Visibility: time.Hour}, "a")[0]
 		send(120)
-		l.send(keyed("b")...)
-		other := l.mustConsume("t")
+		l.ProduceBatch(enginetest.Keyed("b")...)
+		other := l.MustConsume("t")
 		require.Equal(t, "b", string(other.Payload))
-		require.NoError(t, l.ack(other))
+		require.NoError(t, l.Ack(other))
 		require.Equal(t, []private.Blocker{{Key: "a", Behind: 120_000}}, blockers())
-		l.sleep(time.Minute)
-		require.GreaterOrEqual(t, l.first().View().OverdueMs, time.Minute.Milliseconds())
+		l.Sleep(time.Minute)
+		require.GreaterOrEqual(t, firstPartition(l).View().OverdueMs, time.Minute.Milliseconds())
 
-		l.close()
-		l.mustBoot()
-		l.send(keyed("c")...)
-		require.NoError(t, l.ack(l.requireTurns("c")[0]))
+		l.Close()
+		l.MustBoot()
+		l.ProduceBatch(enginetest.Keyed("c")...)
+		require.NoError(t, l.Ack(l.RequireTurns("c")[0]))
 
 		// Beyond the limit the key is named.
 		send(12)
-		l.send(keyed("d")...)
-		l.requireEmpty("t", 5*time.Second)
+		l.ProduceBatch(enginetest.Keyed("d")...)
+		l.RequireEmpty("t", 5*time.Second)
 		require.True(t, blockers()[0].BlocksOthers)
-		require.Equal(t, "lookahead", l.first().View().AtLimit)
+		require.Equal(t, "lookahead", firstPartition(l).View().AtLimit)
 		require.InDelta(t, ledger.MaxOrdered, blockers()[0].Behind, 256)
-		require.NoError(t, l.ack(stuck))
-		l.requireTurns("a")
+		require.NoError(t, l.Ack(stuck))
+		l.RequireTurns("a")
 	})
 }
 
 // ORD-16
 func TestUnreadablePartitionRefusesOrderedProduces(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(orderedSpec)
-		l.send(keyed("a1")...)
-		l.close()
-		l.failReads(".log")
-		l.mustBoot()
-		l.call(func(e *core) {
-			err := e.ProduceBatch("t", keyed("a2"))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.OrderedSpec)
+		l.ProduceBatch(enginetest.Keyed("a1")...)
+		l.Close()
+		l.FailReads(".log")
+		l.MustBoot()
+		l.Call(func(e *engine.Core) {
+			err := e.ProduceBatch("t", enginetest.Keyed("a2"))
 			require.ErrorIs(t, err, engine.ErrUnavailable)
 			require.NotErrorIs(t, err, engine.ErrOutcomeUnknown)
 		})
-		l.m.SetFaults(sim.FaultPlan{})
-		l.sleep(5 * time.Second)
-		l.send(keyed("a3")...)
-		l.requireBatch(&private.ConsumeRequest{Successors: true}, "a1", "a3")
+		l.Machine.SetFaults(sim.FaultPlan{})
+		l.Sleep(5 * time.Second)
+		l.ProduceBatch(enginetest.Keyed("a3")...)
+		l.RequireBatch(&private.ConsumeRequest{Successors: true}, "a1", "a3")
 	})
 }
 
 // ORD-17
 func TestKeyGoesOnAfterACorruptRecord(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(tiny))
-		l.topic(orderedSpec)
-		for _, m := range keyed("a1", "a2", "a3", "a4 is damaged", "a5") {
-			l.send(m)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		l.CreateTopic(enginetest.OrderedSpec)
+		for _, m := range enginetest.Keyed("a1", "a2", "a3", "a4 is damaged", "a5") {
+			l.ProduceBatch(m)
 		}
-		l.close()
-		l.editPartition(func(dir vfs.Dir) error {
-			name := l.logs(dir)[0]
-			b, err := vfs.ReadFile(dir, name, mib)
+		l.Close()
+		l.EditPartition(func(dir vfs.Dir) error {
+			name := l.SegmentNames(dir)[0]
+			b, err := vfs.ReadFile(dir, name, enginetest.MiB)
 			require.NoError(t, err)
 			b[bytes.Index(b, []byte("damaged"))]++
 			return vfs.ReplaceFile(dir, name, b)
 		})
-		require.NoError(t, l.boot(tiny))
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
 		for _, want := range []string{"a1", "a2", "a3", "a5"} {
-			d := l.requireTurns(want)[0]
-			l.requireTurns()
-			require.NoError(t, l.ack(d))
+			d := l.RequireTurns(want)[0]
+			l.RequireTurns()
+			require.NoError(t, l.Ack(d))
 		}
-		require.Equal(t, 1, count[event.CorruptSkipped](l))
+		require.Equal(t, 1, enginetest.Count[event.CorruptSkipped](l))
 	})
 }
 
 // A run of bad jobs must not hold up its key for a tick each.
 func TestDeadLettersOfAKeyDoNotWaitForTheTimer(t *testing.T) {
-	for _, fail := range []func(*lab, *engine.Delivery){
-		func(l *lab, d *engine.Delivery) { l.apply(d, private.Action{Op: private.OpNack}) },
-		func(l *lab, d *engine.Delivery) { l.apply(d, private.Action{Op: private.OpNackAfter}) },
-		func(l *lab, d *engine.Delivery) { l.apply(d, private.Action{Op: private.OpReject}) },
-		func(l *lab, d *engine.Delivery) { require.NoError(t, l.changeVisibility(d, 0)) },
+	for _, fail := range []func(*enginetest.Lab, *engine.Delivery){
+		func(l *enginetest.Lab, d *engine.Delivery) { l.Apply(d, private.Action{Op: private.OpNack}) },
+		func(l *enginetest.Lab, d *engine.Delivery) { l.Apply(d, private.Action{Op: private.OpNackAfter}) },
+		func(l *enginetest.Lab, d *engine.Delivery) { l.Apply(d, private.Action{Op: private.OpReject}) },
+		func(l *enginetest.Lab, d *engine.Delivery) { require.NoError(t, changeVisibility(l, d, 0)) },
 	} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.m.SetLatency(sim.Latency{})
-			l.topic(engine.TopicSpec{Name: "dead", Partitions: 1})
-			spec := orderedSpec
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.Machine.SetLatency(sim.Latency{})
+			l.CreateTopic(engine.TopicSpec{Name: "dead", Partitions: 1})
+			spec := enginetest.OrderedSpec
 			spec.MaxDeliveries, spec.DeadLetterTopic = 1, "dead"
-			l.topic(spec)
+			l.CreateTopic(spec)
 			jobs := []string{"a1", "a2", "a3", "a4"}
-			l.send(keyed(jobs...)...)
+			l.ProduceBatch(enginetest.Keyed(jobs...)...)
 
-			start := l.w.Now()
+			start := l.World.Now()
 			for _, job := range jobs {
-				fail(l, l.requireBatch(&private.ConsumeRequest{Wait: time.Second}, job)[0])
+				fail(l, l.RequireBatch(&private.ConsumeRequest{Wait: time.Second}, job)[0])
 			}
-			require.Less(t, l.since(start), partition.TimerInterval)
+			require.Less(t, l.Since(start), partition.TimerInterval)
 		})
 	}
 }

@@ -14,11 +14,12 @@ import (
 	"narad/engine/ledger"
 	"narad/env/vfs"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 func editJournal(edit func([]byte) []byte) func(vfs.Dir) error {
 	return func(dir vfs.Dir) error {
-		b, err := vfs.ReadFile(dir, ledger.JournalName, mib)
+		b, err := vfs.ReadFile(dir, ledger.JournalName, enginetest.MiB)
 		if err != nil {
 			return err
 		}
@@ -32,20 +33,20 @@ var (
 )
 
 // ackInBatches gives t a journal with several batches, and a pinned frontier if delay is positive.
-func (l *lab) ackInBatches(delay time.Duration) {
-	l.mustBoot()
-	l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-	l.send(delayed(1, delay)...)
-	l.send(journaled(3)...)
-	for d, err := l.consume("t", time.Second); err == nil; d, err = l.consume("t", 2*time.Second) {
-		l.sleep(time.Second)
-		require.NoError(l.t, l.ack(d))
+func ackInBatches(l *enginetest.Lab, delay time.Duration) {
+	l.MustBoot()
+	l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+	l.ProduceBatch(enginetest.Delayed(1, delay)...)
+	l.ProduceBatch(journaled(3)...)
+	for d, err := l.Consume("t", time.Second); err == nil; d, err = l.Consume("t", 2*time.Second) {
+		l.Sleep(time.Second)
+		require.NoError(l.T, l.Ack(d))
 	}
 }
 
 // losses returns the causes that the engine has reported.
-func (l *lab) losses() (causes []event.LedgerLoss) {
-	for _, v := range l.events {
+func losses(l *enginetest.Lab) (causes []event.LedgerLoss) {
+	for _, v := range l.Events {
 		if v, ok := v.(event.LedgerLost); ok {
 			causes = append(causes, v.Cause)
 		}
@@ -55,18 +56,18 @@ func (l *lab) losses() (causes []event.LedgerLoss) {
 
 // RTY-08: a bad batch that had been synced is damage, and stays so through further restarts.
 func TestSyncedBatchIsDamaged(t *testing.T) {
-	for _, stop := range []func(*lab){(*lab).close, func(l *lab) { l.m.CrashProcess() }} {
+	for _, stop := range []func(*enginetest.Lab){(*enginetest.Lab).Close, func(l *enginetest.Lab) { l.Machine.CrashProcess() }} {
 		for _, damage := range []func(vfs.Dir) error{rotLastBatch, cutLastBatch} {
-			inWorld(t, func(l *lab) {
-				l.ackInBatches(time.Hour)
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				ackInBatches(l, time.Hour)
 				stop(l)
-				l.editPartition(damage)
+				l.EditPartition(damage)
 				for range 2 {
-					l.mustBoot()
-					_, err := l.consume("t", 0)
+					l.MustBoot()
+					_, err := l.Consume("t", 0)
 					require.ErrorContains(t, err, "narad repair")
-					l.sleep(time.Second)
-					l.call(func(e *core) { require.ErrorIs(t, e.LoadStats("t", 0), engine.ErrRefused) })
+					l.Sleep(time.Second)
+					l.Call(func(e *engine.Core) { require.ErrorIs(t, e.LoadStats("t", 0), engine.ErrRefused) })
 					stop(l)
 				}
 			})
@@ -92,27 +93,27 @@ func TestLedgerSaysWhatItLost(t *testing.T) {
 		"all are acked": {allAcked: true, edits: edits{rotLastBatch}, want: event.LossSettled},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(l *lab) {
+			enginetest.Run(t, func(l *enginetest.Lab) {
 				if c.allAcked {
-					l.ackInBatches(0)
+					ackInBatches(l, 0)
 				} else {
-					l.ackInBatches(time.Hour)
+					ackInBatches(l, time.Hour)
 				}
 				if c.crash {
-					l.m.CrashProcess()
+					l.Machine.CrashProcess()
 				} else {
-					l.close()
+					l.Close()
 				}
 				for _, edit := range c.edits {
-					l.editPartition(edit)
+					l.EditPartition(edit)
 				}
 				for range 2 {
-					l.mustBoot()
-					l.sleep(time.Second)
-					require.Equal(t, []event.LedgerLoss{c.want}, l.losses())
-					l.produce("t", "new")
-					l.mustConsume("t")
-					l.close()
+					l.MustBoot()
+					l.Sleep(time.Second)
+					require.Equal(t, []event.LedgerLoss{c.want}, losses(l))
+					l.Produce("t", "new")
+					l.MustConsume("t")
+					l.Close()
 				}
 			})
 		})
@@ -121,15 +122,15 @@ func TestLedgerSaysWhatItLost(t *testing.T) {
 
 // RTY-01: a single node does not even look for the journal of a plain topic.
 func TestPlainTopicNeedsNoJournal(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.m.AimFault(sim.FailEIO, sim.OpAny, named("p00000/"+ledger.JournalName))
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a")
-		stops["graceful"](l)
-		require.Equal(t, "a", l.delivered())
-		l.close()
-		require.Equal(t, 1, l.m.Armed())
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.Machine.AimFault(sim.FailEIO, sim.OpAny, enginetest.HasSuffix("p00000/"+ledger.JournalName))
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a")
+		enginetest.Restarts["graceful"](l)
+		require.Equal(t, "a", delivered(l))
+		l.Close()
+		require.Equal(t, 1, l.Machine.Armed())
 	})
 }
 
@@ -137,10 +138,10 @@ func TestPlainTopicNeedsNoJournal(t *testing.T) {
 // journal, which reports its loss.
 func TestWhenTheCleanMarkExpectsAJournal(t *testing.T) {
 	for _, tracked := range []bool{false, true} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
-			p := l.first()
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
+			p := firstPartition(l)
 			p.HadJournal().Store(true)
 			p.OwnsJournal().Store(false)
 			require.Equal(t, tracked, p.LacksJournal(partition.StoredLedger{}))
@@ -152,134 +153,134 @@ func TestWhenTheCleanMarkExpectsAJournal(t *testing.T) {
 
 // A journal from an older backup is reported, and so is nothing else that a restart finds.
 func TestOutdatedJournalIsReported(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.ackInBatches(time.Hour)
-		l.close()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		ackInBatches(l, time.Hour)
+		l.Close()
 		var older []byte
-		l.editPartition(editJournal(func(b []byte) []byte { older = b; return b }))
-		l.mustBoot()
-		l.produce("t", "new")
-		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.close()
-		require.Empty(t, l.losses())
-		l.editPartition(editJournal(func([]byte) []byte { return older }))
-		l.mustBoot()
-		l.sleep(time.Second)
-		require.Equal(t, []event.LedgerLoss{event.LossOutdated}, l.losses())
-		l.close()
-		l.editPartition(editJournal(func([]byte) []byte { return older }))
-		l.editPartition(func(dir vfs.Dir) error { return dir.Remove(ledger.EndName) })
-		l.mustBoot()
-		l.stats()
-		require.Len(t, l.losses(), 1, "without its end, nothing shows that it had got further")
+		l.EditPartition(editJournal(func(b []byte) []byte { older = b; return b }))
+		l.MustBoot()
+		l.Produce("t", "new")
+		require.NoError(t, l.Ack(l.MustConsume("t")))
+		l.Close()
+		require.Empty(t, losses(l))
+		l.EditPartition(editJournal(func([]byte) []byte { return older }))
+		l.MustBoot()
+		l.Sleep(time.Second)
+		require.Equal(t, []event.LedgerLoss{event.LossOutdated}, losses(l))
+		l.Close()
+		l.EditPartition(editJournal(func([]byte) []byte { return older }))
+		l.EditPartition(func(dir vfs.Dir) error { return dir.Remove(ledger.EndName) })
+		l.MustBoot()
+		l.Stats()
+		require.Len(t, losses(l), 1, "without its end, nothing shows that it had got further")
 	})
 }
 
 // A missing run is reported at the start, not only when it is due.
 func TestMissingRunIsReported(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(tiny))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(delayed(10, time.Hour)...)
-		l.sleep(time.Second)
-		l.close()
-		l.withEachCallFailing("data/topics/t/p00000", func(failed func() string) {
-			require.NoError(t, l.boot(tiny))
-			l.sleep(time.Second)
-			require.Empty(t, l.losses(), failed())
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.ProduceBatch(enginetest.Delayed(10, time.Hour)...)
+		l.Sleep(time.Second)
+		l.Close()
+		l.WithEachCallFailing("data/topics/t/p00000", func(failed func() string) {
+			require.NoError(t, l.Boot(enginetest.TinyLedger))
+			l.Sleep(time.Second)
+			require.Empty(t, losses(l), failed())
 		})
-		l.editPartition(func(dir vfs.Dir) error { return ledger.RemoveRuns(dir, func(uint64) bool { return false }) })
-		require.NoError(t, l.boot(tiny))
-		l.sleep(time.Second)
-		require.Equal(t, []event.LedgerLoss{event.LossRun}, l.losses())
+		l.EditPartition(func(dir vfs.Dir) error { return ledger.RemoveRuns(dir, func(uint64) bool { return false }) })
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		l.Sleep(time.Second)
+		require.Equal(t, []event.LedgerLoss{event.LossRun}, losses(l))
 
-		l.editPartition(func(dir vfs.Dir) error {
-			l.first().ReportMissingRuns(dir, []ledger.Run{{High: 5}}, 5)
+		l.EditPartition(func(dir vfs.Dir) error {
+			firstPartition(l).ReportMissingRuns(dir, []ledger.Run{{High: 5}}, 5)
 			return nil
 		})
-		require.Len(t, l.losses(), 1, "a run below the oldest open message is not needed")
+		require.Len(t, losses(l), 1, "a run below the oldest open message is not needed")
 	})
 }
 
 // A run that could not be removed goes later, although the drained ledger has nothing to write.
 func TestFailedRunRemovalIsRetried(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		isRun := func(name string) bool { return strings.HasSuffix(name, ".run") }
-		hasRuns := func() bool { return slices.ContainsFunc(l.partitionFiles(), isRun) }
-		o := tiny
+		hasRuns := func() bool { return slices.ContainsFunc(l.PartitionFiles(), isRun) }
+		o := enginetest.TinyLedger
 		o.IdleAfter = time.Second // a closed ledger would not try again
-		require.NoError(t, l.boot(o))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(delayed(10, 5*time.Second)...)
-		l.sleep(time.Second)
-		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, NoEffect: true, Only: isRun})
-		l.sleep(5 * time.Second)
+		require.NoError(t, l.Boot(o))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.ProduceBatch(enginetest.Delayed(10, 5*time.Second)...)
+		l.Sleep(time.Second)
+		l.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, NoEffect: true, Only: isRun})
+		l.Sleep(5 * time.Second)
 		for range 10 {
-			require.NoError(t, l.ack(l.mustConsume("t")))
+			require.NoError(t, l.Ack(l.MustConsume("t")))
 		}
-		l.sleep(time.Minute)
+		l.Sleep(time.Minute)
 		require.True(t, hasRuns())
 
-		l.m.ClearFaults()
-		l.sleep(2 * partition.CleanupBackoff)
+		l.Machine.ClearFaults()
+		l.Sleep(2 * partition.CleanupBackoff)
 		require.False(t, hasRuns())
 	})
 }
 
 // The intake passes records that consumer.ahead lists as acked, even if it cannot read them.
 func TestIntakePassesUnreadableAckedRecords(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		o := engine.Options{SegmentBytes: 4 << 10}
-		require.NoError(t, l.boot(o))
-		l.topic(one(time.Hour))
+		require.NoError(t, l.Boot(o))
+		l.CreateTopic(enginetest.PlainSpec(time.Hour))
 		for i := range 3 {
-			l.produce("t", strings.Repeat("x", 5<<10))
-			if d := l.mustConsume("t"); i == 1 {
-				require.NoError(t, l.ack(d))
+			l.Produce("t", strings.Repeat("x", 5<<10))
+			if d := l.MustConsume("t"); i == 1 {
+				require.NoError(t, l.Ack(d))
 			}
 		}
-		l.close()
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return strings.HasSuffix(path, "01.log") }})
-		require.NoError(t, l.boot(o))
-		l.call(func(e *core) {
+		l.Close()
+		l.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return strings.HasSuffix(path, "01.log") }})
+		require.NoError(t, l.Boot(o))
+		l.Call(func(e *engine.Core) {
 			_, err := e.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 			require.NoError(t, err)
 		})
-		require.EqualValues(t, 0, l.mustConsume("t").Offset)
-		require.EqualValues(t, 2, l.mustConsume("t").Offset)
+		require.EqualValues(t, 0, l.MustConsume("t").Offset)
+		require.EqualValues(t, 2, l.MustConsume("t").Offset)
 	})
 }
 
 // The rebuild of the ID table gives up on a segment of acked messages that cannot be opened.
 func TestUnreadableSegmentBlocksNoNewID(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		o := engine.Options{SegmentBytes: 4 << 10}
-		require.NoError(t, l.boot(o))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		require.NoError(t, l.Boot(o))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		for _, id := range []string{"a", "b", "c"} {
-			l.send(engine.Message{ID: id, Payload: []byte(strings.Repeat("x", 5<<10))})
-			require.NoError(t, l.ack(l.mustConsume("t")))
+			l.ProduceBatch(engine.Message{ID: id, Payload: []byte(strings.Repeat("x", 5<<10))})
+			require.NoError(t, l.Ack(l.MustConsume("t")))
 		}
-		l.close()
-		require.NoError(t, l.boot(o))
-		l.requireEmpty("t", time.Second) // opens the log
-		l.editPartition(func(dir vfs.Dir) error { return dir.Remove("00000000000000000001.log") })
-		l.send(engine.Message{ID: "d", Payload: []byte("new")})
-		require.Equal(t, "d", l.mustConsume("t").ID)
+		l.Close()
+		require.NoError(t, l.Boot(o))
+		l.RequireEmpty("t", time.Second) // opens the log
+		l.EditPartition(func(dir vfs.Dir) error { return dir.Remove("00000000000000000001.log") })
+		l.ProduceBatch(engine.Message{ID: "d", Payload: []byte("new")})
+		require.Equal(t, "d", l.MustConsume("t").ID)
 	})
 }
 
 // A damaged journal is not overwritten, even if nothing in it is needed.
 func TestSettledLedgerWaitsForItsQuarantine(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.ackInBatches(0)
-		l.close()
-		l.editPartition(rotLastBatch)
-		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: contains(ledger.JournalName)})
-		l.mustBoot()
-		require.ErrorIs(t, l.stats().Refused, engine.ErrRefused)
-		l.m.ClearFaults()
-		require.NoError(t, l.stats().Refused)
-		require.Contains(t, l.partitionFiles(), ledger.JournalName+ledger.QuarantineSuffix)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		ackInBatches(l, 0)
+		l.Close()
+		l.EditPartition(rotLastBatch)
+		l.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: enginetest.Contains(ledger.JournalName)})
+		l.MustBoot()
+		require.ErrorIs(t, l.Stats().Refused, engine.ErrRefused)
+		l.Machine.ClearFaults()
+		require.NoError(t, l.Stats().Refused)
+		require.Contains(t, l.PartitionFiles(), ledger.JournalName+ledger.QuarantineSuffix)
 	})
 }

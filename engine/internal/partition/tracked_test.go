@@ -24,6 +24,7 @@ import (
 	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/enginetest"
 )
 
 var nackForHour = private.Action{Op: private.OpNackAfter, For: time.Hour}
@@ -31,74 +32,74 @@ var nackForHour = private.Action{Op: private.OpNackAfter, For: time.Hour}
 // RTY-04, RTY-06, RTY-08, RTY-09: a message that keeps failing backs off, and then moves to the
 // dead-letter topic with its attributes. Nacks and expiries count alike.
 func TestPoisonMessage(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.retrying(4, time.Second, 5*time.Second)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateRetrying(4, time.Second, 5*time.Second)
 		headers := map[string]string{"trace": "abc"}
-		l.send(engine.Message{ID: "order-17", Key: []byte("k"), Payload: []byte("p"), Headers: headers})
-		first := l.mustConsume("t")
+		l.ProduceBatch(engine.Message{ID: "order-17", Key: []byte("k"), Payload: []byte("p"), Headers: headers})
+		first := l.MustConsume("t")
 		d := first
 		for i, backoff := range []time.Duration{time.Second, 5 * time.Second, 5 * time.Second} {
 			require.Equal(t, i+1, d.DeliveryCount)
-			l.apply(d, private.Action{Op: private.OpNack})
-			d = l.consumeAfter(l.w.Now(), backoff)
+			l.Apply(d, private.Action{Op: private.OpNack})
+			d = l.ConsumeAfter(l.World.Now(), backoff)
 		}
 		require.False(t, d.Isolated, "it was only nacked")
-		letter, err := l.consume("dead", 31*time.Second)
+		letter, err := l.Consume("dead", 31*time.Second)
 		require.NoError(t, err)
 		require.Equal(t, &engine.Delivery{
 			Topic: "dead", Key: []byte("k"), Payload: []byte("p"), ID: "order-17", Headers: headers,
 			SentAt: first.SentAt, DeliveryCount: 1, Timestamp: letter.Timestamp, Handle: letter.Handle,
 			DeadLetter: &engine.DeadLetter{Topic: "t", Reason: engine.ReasonMaxDeliveries, Failures: 4},
 		}, letter)
-		l.requireEmpty("t", time.Minute)
-		require.Equal(t, engine.PartitionStats{HighWatermark: 1}, l.stats())
+		l.RequireEmpty("t", time.Minute)
+		require.Equal(t, engine.PartitionStats{HighWatermark: 1}, l.Stats())
 	})
 }
 
 // RTY-05, RTY-07, RTY-13, RTY-14: delayed messages hold back no others, whatever the cap on acks
 // ahead, and keep their delay through spills, merges and every kind of restart.
 func TestDelaysSurviveRestarts(t *testing.T) {
-	for name, restart := range map[string]func(*lab){
-		"stop": (*lab).close, "crash": func(l *lab) { l.m.CrashProcess() }, "power loss": func(l *lab) { l.m.PowerLoss() },
+	for name, restart := range map[string]func(*enginetest.Lab){
+		"stop": (*enginetest.Lab).Close, "crash": func(l *enginetest.Lab) { l.Machine.CrashProcess() }, "power loss": func(l *enginetest.Lab) { l.Machine.PowerLoss() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(l *lab) {
-				require.NoError(t, l.boot(tiny))
-				l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, MaxAckedAhead: 1})
-				start := l.w.Now()
-				l.send(delayed(100, time.Minute)...)
-				l.send(delayed(5, 0)...)
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				require.NoError(t, l.Boot(enginetest.TinyLedger))
+				l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true, MaxAckedAhead: 1})
+				start := l.World.Now()
+				l.ProduceBatch(enginetest.Delayed(100, time.Minute)...)
+				l.ProduceBatch(enginetest.Delayed(5, 0)...)
 				for range 5 {
-					require.NoError(t, l.ack(l.mustConsume("t")))
+					require.NoError(t, l.Ack(l.MustConsume("t")))
 				}
-				l.sleep(2 * time.Second)
-				require.Equal(t, engine.PartitionStats{HighWatermark: 105, Committed: -1, Delayed: 100}, l.stats())
-				require.Contains(t, l.events, engine.Event(event.LedgerSpilled{Key: engine.Key{Topic: "t"}, Entries: 12, Merged: 2}))
+				l.Sleep(2 * time.Second)
+				require.Equal(t, engine.PartitionStats{HighWatermark: 105, Committed: -1, Delayed: 100}, l.Stats())
+				require.Contains(t, l.Events, engine.Event(event.LedgerSpilled{Key: engine.Key{Topic: "t"}, Entries: 12, Merged: 2}))
 				restart(l)
-				l.sleep(10 * time.Second)
-				require.NoError(t, l.boot(tiny))
-				require.NoError(t, l.ack(l.consumeAfter(start, time.Minute)))
+				l.Sleep(10 * time.Second)
+				require.NoError(t, l.Boot(enginetest.TinyLedger))
+				require.NoError(t, l.Ack(l.ConsumeAfter(start, time.Minute)))
 				for range 99 {
-					require.NoError(t, l.ack(l.mustConsume("t")))
+					require.NoError(t, l.Ack(l.MustConsume("t")))
 				}
-				l.requireEmpty("t", time.Second)
-				require.Equal(t, engine.PartitionStats{HighWatermark: 105, Committed: 104}, l.stats())
-				l.close()
-				require.NotContains(t, fmt.Sprint(l.partitionFiles()), ".run")
+				l.RequireEmpty("t", time.Second)
+				require.Equal(t, engine.PartitionStats{HighWatermark: 105, Committed: 104}, l.Stats())
+				l.Close()
+				require.NotContains(t, fmt.Sprint(l.PartitionFiles()), ".run")
 			})
 		})
 	}
 }
 
 // readAtStart returns how many bytes a new process reads to start and to run use.
-func (l *lab) readAtStart(o engine.Options, use func()) int64 {
-	l.t.Helper()
-	before := l.w.Stats().BytesRead
-	require.NoError(l.t, l.boot(o))
+func readAtStart(l *enginetest.Lab, o engine.Options, use func()) int64 {
+	l.T.Helper()
+	before := l.World.Stats().BytesRead
+	require.NoError(l.T, l.Boot(o))
 	use()
-	l.sleep(time.Second)
-	return l.w.Stats().BytesRead - before
+	l.Sleep(time.Second)
+	return l.World.Stats().BytesRead - before
 }
 
 // RTY-13: a start reads neither the delayed messages nor their entries, so each further one adds
@@ -106,22 +107,22 @@ func (l *lab) readAtStart(o engine.Options, use func()) int64 {
 func TestStartDoesNotReadDelayedMessages(t *testing.T) {
 	testsize.Require(t, testsize.Medium) // it sends a large backlog
 	o := engine.Options{LedgerEntries: 256, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
-	for name, restart := range map[string]func(*lab){"stop": (*lab).close, "power loss": func(l *lab) { l.m.PowerLoss() }} {
+	for name, restart := range map[string]func(*enginetest.Lab){"stop": (*enginetest.Lab).Close, "power loss": func(l *enginetest.Lab) { l.Machine.PowerLoss() }} {
 		read := func(messages int) (bytes int64) {
-			inWorld(t, func(l *lab) {
-				require.NoError(t, l.boot(o))
-				l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			enginetest.Run(t, func(l *enginetest.Lab) {
+				require.NoError(t, l.Boot(o))
+				l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 				for range messages / 1000 {
-					l.send(delayed(1000, time.Hour)...)
-					l.sleep(time.Second)
+					l.ProduceBatch(enginetest.Delayed(1000, time.Hour)...)
+					l.Sleep(time.Second)
 				}
-				l.sleep(time.Minute)
+				l.Sleep(time.Minute)
 				restart(l)
-				bytes = l.readAtStart(o, func() {
-					l.produce("t", "due")
-					require.NoError(t, l.ack(l.mustConsume("t")))
+				bytes = readAtStart(l, o, func() {
+					l.Produce("t", "due")
+					require.NoError(t, l.Ack(l.MustConsume("t")))
 				})
-				require.EqualValues(t, messages, l.stats().Delayed)
+				require.EqualValues(t, messages, l.Stats().Delayed)
 			})
 			return bytes
 		}
@@ -132,135 +133,135 @@ func TestStartDoesNotReadDelayedMessages(t *testing.T) {
 
 // A ledger that failed to open at the start must not leave its delayed messages counted for ever.
 func TestLoadStatsOpensABusyLedger(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(delayed(3, time.Minute)...)
-		l.sleep(time.Second)
-		l.close()
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return filepath.Base(path) == ledger.JournalName }})
-		l.mustBoot()
-		l.sleep(time.Second)
-		l.m.ClearFaults()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.ProduceBatch(enginetest.Delayed(3, time.Minute)...)
+		l.Sleep(time.Second)
+		l.Close()
+		l.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return filepath.Base(path) == ledger.JournalName }})
+		l.MustBoot()
+		l.Sleep(time.Second)
+		l.Machine.ClearFaults()
 		for _, want := range [][2]int64{{3, 0}, {0, 3}} {
-			l.call(func(e *core) {
+			l.Call(func(e *engine.Core) {
 				require.NoError(t, e.LoadStats("t", 0))
 				v, err := e.Describe("t")
 				require.NoError(t, err)
 				require.Equal(t, want, [2]int64{v.Partitions[0].Delayed, v.Partitions[0].Waiting})
 			})
-			l.sleep(time.Minute)
+			l.Sleep(time.Minute)
 		}
 	})
 }
 
 // Nor must it leave its durable leases counted as waiting messages.
 func TestLoadStatsResumesLeases(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(durableSpec)
-		l.produce("t", "job")
-		l.mustConsume("t")
-		l.close()
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named("/" + ledger.JournalName)})
-		l.mustBoot()
-		l.sleep(time.Second)
-		l.m.ClearFaults()
-		l.call(func(*core) { require.NoError(t, l.first().LoadStats()) })
-		l.sleep(time.Second)
-		require.Equal(t, 1, l.first().View().Leases)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.DurableSpec)
+		l.Produce("t", "job")
+		l.MustConsume("t")
+		l.Close()
+		l.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: enginetest.HasSuffix("/" + ledger.JournalName)})
+		l.MustBoot()
+		l.Sleep(time.Second)
+		l.Machine.ClearFaults()
+		l.Call(func(*engine.Core) { require.NoError(t, firstPartition(l).LoadStats()) })
+		l.Sleep(time.Second)
+		require.Equal(t, 1, firstPartition(l).View().Leases)
 	})
 }
 
 // RTY-08: either node may be the first to learn that a topic is tracked.
 func TestGiveBackOp(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		require.Equal(t, private.OpPlainNack, l.engine.GiveBackOp("t", 0))
-		require.Equal(t, private.OpGiveBack, l.engine.GiveBackOp("t", 1))
-		l.alter("t", engine.TopicPatch{Tracked: new(true)})
-		require.Equal(t, private.OpGiveBack, l.engine.GiveBackOp("t", 0))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		require.Equal(t, private.OpPlainNack, l.Engine.GiveBackOp("t", 0))
+		require.Equal(t, private.OpGiveBack, l.Engine.GiveBackOp("t", 1))
+		l.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
+		require.Equal(t, private.OpGiveBack, l.Engine.GiveBackOp("t", 0))
 	})
 }
 
 // RTY-08: a lease that ends without its consumer's fault is no failure.
 func TestWhatIsNoFailure(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.retrying(1)
-		l.produce("t", "a")
-		l.apply(l.mustConsume("t"), private.Action{Op: private.OpGiveBack})
-		l.call(func(e *core) { // its lease expires before the call can return it
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateRetrying(1)
+		l.Produce("t", "a")
+		l.Apply(l.MustConsume("t"), private.Action{Op: private.OpGiveBack})
+		l.Call(func(e *engine.Core) { // its lease expires before the call can return it
 			slow := true
 			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Holding: func(int) {
 				if slow {
-					envOf(e).Sleep(time.Minute)
+					e.Env().Sleep(time.Minute)
 				}
 				slow = false
 			}})
 			require.NoError(t, err)
 			require.Equal(t, 1, d.DeliveryCount)
 		})
-		l.close()
-		l.mustBoot()
-		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
-		l.requireEmpty("dead", time.Second)
+		l.Close()
+		l.MustBoot()
+		require.Equal(t, 1, l.MustConsume("t").DeliveryCount)
+		l.RequireEmpty("dead", time.Second)
 	})
 }
 
 func TestVisibilityPerConsume(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.produce("t", "a")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.Produce("t", "a")
 		var d *engine.Delivery
-		l.call(func(e *core) {
+		l.Call(func(e *engine.Core) {
 			batch, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Wait: time.Second, Visibility: 2 * time.Minute}, 5, nil)
 			require.NoError(t, err)
 			d = batch[0]
 		})
-		l.sleep(time.Minute)
-		l.apply(d, private.Action{Op: private.OpExtend}) // as long as this lease was
-		d = l.consumeAfter(l.w.Now(), 2*time.Minute)
-		l.apply(d, private.Action{Op: private.OpExtend, For: 3 * time.Second})
-		d = l.consumeAfter(l.w.Now(), 3*time.Second)
-		l.apply(d, private.Action{Op: private.OpNackAfter, For: time.Minute})
-		require.Equal(t, 4, l.consumeAfter(l.w.Now(), time.Minute).DeliveryCount)
+		l.Sleep(time.Minute)
+		l.Apply(d, private.Action{Op: private.OpExtend}) // as long as this lease was
+		d = l.ConsumeAfter(l.World.Now(), 2*time.Minute)
+		l.Apply(d, private.Action{Op: private.OpExtend, For: 3 * time.Second})
+		d = l.ConsumeAfter(l.World.Now(), 3*time.Second)
+		l.Apply(d, private.Action{Op: private.OpNackAfter, For: time.Minute})
+		require.Equal(t, 4, l.ConsumeAfter(l.World.Now(), time.Minute).DeliveryCount)
 	})
 }
 
 // RTY-09: a last delivery shares its batch with no other if an earlier lease has expired, also
 // before a restart.
 func TestLastDeliveryIsIsolated(t *testing.T) {
-	nack := func(l *lab, batch []*engine.Delivery) {
+	nack := func(l *enginetest.Lab, batch []*engine.Delivery) {
 		for _, d := range batch {
-			l.apply(d, private.Action{Op: private.OpNack})
+			l.Apply(d, private.Action{Op: private.OpNack})
 		}
 	}
-	expire := func(l *lab, _ []*engine.Delivery) { l.sleep(31 * time.Second) }
-	nackAndRestart := func(l *lab, batch []*engine.Delivery) {
+	expire := func(l *enginetest.Lab, _ []*engine.Delivery) { l.Sleep(31 * time.Second) }
+	nackAndRestart := func(l *enginetest.Lab, batch []*engine.Delivery) {
 		nack(l, batch)
-		l.close()
-		l.mustBoot()
+		l.Close()
+		l.MustBoot()
 	}
 	for name, tc := range map[string]struct {
-		failures []func(*lab, []*engine.Delivery)
+		failures []func(*enginetest.Lab, []*engine.Delivery)
 		isolated bool
 	}{
-		"only nacks":         {[]func(*lab, []*engine.Delivery){nack, nack}, false},
-		"expiry first":       {[]func(*lab, []*engine.Delivery){expire, nack}, true},
-		"expiry last":        {[]func(*lab, []*engine.Delivery){nack, expire}, true},
-		"nacks and restarts": {[]func(*lab, []*engine.Delivery){nackAndRestart, nackAndRestart}, false},
-		"expiry and restart": {[]func(*lab, []*engine.Delivery){expire, nackAndRestart}, true},
+		"only nacks":         {[]func(*enginetest.Lab, []*engine.Delivery){nack, nack}, false},
+		"expiry first":       {[]func(*enginetest.Lab, []*engine.Delivery){expire, nack}, true},
+		"expiry last":        {[]func(*enginetest.Lab, []*engine.Delivery){nack, expire}, true},
+		"nacks and restarts": {[]func(*enginetest.Lab, []*engine.Delivery){nackAndRestart, nackAndRestart}, false},
+		"expiry and restart": {[]func(*enginetest.Lab, []*engine.Delivery){expire, nackAndRestart}, true},
 	} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.retrying(3)
-			l.send(delayed(3, 0)...)
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateRetrying(3)
+			l.ProduceBatch(enginetest.Delayed(3, 0)...)
 			consume := func() (batch []*engine.Delivery) {
-				l.sleep(time.Second)
-				l.call(func(e *core) {
+				l.Sleep(time.Second)
+				l.Call(func(e *engine.Core) {
 					var err error
 					batch, err = e.ConsumeBatch(&private.ConsumeRequest{Topic: "t"}, 10, nil)
 					require.NoError(t, err, name)
@@ -282,26 +283,26 @@ func TestLastDeliveryIsIsolated(t *testing.T) {
 
 // A batch is in the order of due times, and ends before and after an isolated message.
 func TestTrackedBatchAroundAnIsolatedMessage(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.retrying(3)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateRetrying(3)
 		requireBatch := func(want ...int64) []*engine.Delivery {
 			t.Helper()
-			got, err := l.batch(&private.ConsumeRequest{}, 10)
+			got, err := l.ConsumeBatch(&private.ConsumeRequest{}, 10)
 			require.NoError(t, err)
-			require.Equal(t, want, offsets(got))
+			require.Equal(t, want, enginetest.Offsets(got))
 			return got
 		}
-		l.into(0, []byte("poison"))
+		l.ProduceInto(0, []byte("poison"))
 		poison := requireBatch(0)[0]
-		l.into(0, []byte("b"))
-		l.apply(poison, private.Action{Op: private.OpNackAfter, For: time.Millisecond})
-		l.sleep(time.Second)
-		require.NoError(t, l.ack(requireBatch(1, 0)[0]))
+		l.ProduceInto(0, []byte("b"))
+		l.Apply(poison, private.Action{Op: private.OpNackAfter, For: time.Millisecond})
+		l.Sleep(time.Second)
+		require.NoError(t, l.Ack(requireBatch(1, 0)[0]))
 
-		l.into(0, []byte("before the expiry"))
-		l.sleep(32 * time.Second)
-		l.into(0, []byte("after it"))
+		l.ProduceInto(0, []byte("before the expiry"))
+		l.Sleep(32 * time.Second)
+		l.ProduceInto(0, []byte("after it"))
 		requireBatch(2)
 		require.True(t, requireBatch(0)[0].Isolated)
 		requireBatch(3)
@@ -309,13 +310,13 @@ func TestTrackedBatchAroundAnIsolatedMessage(t *testing.T) {
 }
 
 func TestDelayMustFitAChildsRetention(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Tracked: true})
-		l.topic(engine.TopicSpec{Name: "child", Expire: true, Retention: time.Hour})
-		l.attach("t", "child", 0)
-		l.call(func(e *core) {
-			err := e.ProduceBatch("t", delayed(1, time.Hour))
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
+		l.CreateTopic(engine.TopicSpec{Name: "child", Expire: true, Retention: time.Hour})
+		l.Attach("t", "child", 0)
+		l.Call(func(e *engine.Core) {
+			err := e.ProduceBatch("t", enginetest.Delayed(1, time.Hour))
 			require.ErrorContains(t, err, "topic child expires")
 		})
 	})
@@ -324,25 +325,25 @@ func TestDelayMustFitAChildsRetention(t *testing.T) {
 // RTY-11, RTY-12: a produce with the same ID and user is dropped within the window, also after a
 // restart, and whichever partition round-robin is at.
 func TestIdempotentProduce(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 5, DedupWindow: time.Minute})
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 5, DedupWindow: time.Minute})
 		requireDelivered := func(m engine.Message, want bool) {
 			t.Helper()
 			m.Payload = []byte("p")
-			if l.send(m); want {
-				require.NoError(t, l.ack(l.mustConsume("t")))
+			if l.ProduceBatch(m); want {
+				require.NoError(t, l.Ack(l.MustConsume("t")))
 			}
-			l.requireEmpty("t", 2*time.Second)
+			l.RequireEmpty("t", 2*time.Second)
 		}
 		requireDelivered(engine.Message{ID: "a"}, true)
 		requireDelivered(engine.Message{ID: "a"}, false)
 		requireDelivered(engine.Message{ID: "a", User: "eve"}, true)
 		requireDelivered(engine.Message{ID: "a", NoDedup: true}, true)
-		l.m.PowerLoss()
-		l.mustBoot()
+		l.Machine.PowerLoss()
+		l.MustBoot()
 		requireDelivered(engine.Message{ID: "a"}, false)
-		l.sleep(time.Minute)
+		l.Sleep(time.Minute)
 		requireDelivered(engine.Message{ID: "a"}, true)
 	})
 }
@@ -350,21 +351,21 @@ func TestIdempotentProduce(t *testing.T) {
 // RTY-13: a restart reads no more IDs than the budget can hold.
 func TestDedupRebuildKeepsToBudget(t *testing.T) {
 	read := func(budget int) (bytes int64) {
-		inWorld(t, func(l *lab) {
+		enginetest.Run(t, func(l *enginetest.Lab) {
 			o := engine.Options{DedupEntries: budget, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
-			require.NoError(t, l.boot(o))
-			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-			messages := delayed(100, time.Hour)
+			require.NoError(t, l.Boot(o))
+			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			messages := enginetest.Delayed(100, time.Hour)
 			for batch := range 40 {
 				for i := range messages {
 					messages[i].ID = fmt.Sprint(batch, "-", i)
 				}
-				l.send(messages...)
-				l.sleep(time.Second)
+				l.ProduceBatch(messages...)
+				l.Sleep(time.Second)
 			}
-			l.close()
-			bytes = l.readAtStart(o, func() { l.send(messages[99]) })
-			require.EqualValues(t, 4000, l.stats().Delayed)
+			l.Close()
+			bytes = readAtStart(l, o, func() { l.ProduceBatch(messages[99]) })
+			require.EqualValues(t, 4000, l.Stats().Delayed)
 		})
 		return bytes
 	}
@@ -373,27 +374,27 @@ func TestDedupRebuildKeepsToBudget(t *testing.T) {
 
 // RTY-13: IDs share a budget. The partition with the most forgets its oldest, and says so.
 func TestDedupBudget(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(engine.Options{DedupEntries: 1024}))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 2, Tracked: true})
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{DedupEntries: 1024}))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 2, Tracked: true})
 		send := func(partition int32, from, to int) {
-			messages := delayed(to, time.Hour)[from:]
+			messages := enginetest.Delayed(to, time.Hour)[from:]
 			for i := range messages {
 				messages[i].ID, messages[i].Partition = string(messages[i].Payload), engine.Pin(partition)
 			}
-			l.send(messages...)
-			l.sleep(time.Second)
+			l.ProduceBatch(messages...)
+			l.Sleep(time.Second)
 		}
-		l.stats() // the tables grow after their ledgers have opened
-		l.sleep(time.Second)
+		l.Stats() // the tables grow after their ledgers have opened
+		l.Sleep(time.Second)
 		send(0, 0, 1000)
-		require.Zero(t, count[event.DedupLimited](l))
+		require.Zero(t, enginetest.Count[event.DedupLimited](l))
 		send(1, 0, 100)
-		require.Contains(t, l.events, engine.Event(event.DedupLimited{Key: engine.Key{Topic: "t"}, Limit: event.LimitMemory, Records: 512}))
+		require.Contains(t, l.Events, engine.Event(event.DedupLimited{Key: engine.Key{Topic: "t"}, Limit: event.LimitMemory, Records: 512}))
 		send(1, 0, 100)
 		send(0, 900, 1000)
 		send(0, 0, 10)
-		l.call(func(e *core) {
+		l.Call(func(e *engine.Core) {
 			s, err := e.Stats("t")
 			require.NoError(t, err)
 			require.Equal(t, []int64{1010, 100}, []int64{s[0].Delayed, s[1].Delayed})
@@ -403,84 +404,84 @@ func TestDedupBudget(t *testing.T) {
 
 // A topic becomes tracked under live leases and acks ahead, and loses neither.
 func TestSwitchToTracked(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "leased", "acked", "nacked", "new")
-		leased, acked, nacked := l.mustConsume("t"), l.mustConsume("t"), l.mustConsume("t")
-		require.NoError(t, l.ack(acked))
-		l.apply(nacked, private.Action{Op: private.OpNack})
-		l.call(func(e *core) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "leased", "acked", "nacked", "new")
+		leased, acked, nacked := l.MustConsume("t"), l.MustConsume("t"), l.MustConsume("t")
+		require.NoError(t, l.Ack(acked))
+		l.Apply(nacked, private.Action{Op: private.OpNack})
+		l.Call(func(e *engine.Core) {
 			_, err := e.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 			require.NoError(t, err)
 		})
-		l.apply(leased, private.Action{Op: private.OpNackAfter, For: time.Minute})
-		start, id := l.w.Now(), l.mustConsume("t").ID
-		l.close()
-		l.mustBoot()
-		d := l.mustConsume("t")
+		l.Apply(leased, private.Action{Op: private.OpNackAfter, For: time.Minute})
+		start, id := l.World.Now(), l.MustConsume("t").ID
+		l.Close()
+		l.MustBoot()
+		d := l.MustConsume("t")
 		require.Equal(t, []any{"nacked", id, 1}, []any{string(d.Payload), d.ID, d.DeliveryCount})
-		require.NoError(t, l.ack(d))
-		d = l.mustConsume("t")
+		require.NoError(t, l.Ack(d))
+		d = l.MustConsume("t")
 		require.Equal(t, "new", string(d.Payload))
 		require.NotEqual(t, id, d.ID)
-		require.NoError(t, l.ack(d))
-		require.NoError(t, l.ack(l.consumeAfter(start, time.Minute)))
-		require.EqualValues(t, 3, l.stats().Committed)
+		require.NoError(t, l.Ack(d))
+		require.NoError(t, l.Ack(l.ConsumeAfter(start, time.Minute)))
+		require.EqualValues(t, 3, l.Stats().Committed)
 	})
 }
 
 // RTY-08: a node that takes the topic to be plain gives a message back with a nack.
 func TestPlainNackOfAnAdoptedLease(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a")
 		nack := private.Action{Op: private.OpPlainNack}
-		l.apply(l.mustConsume("t"), nack)
-		d := l.mustConsume("t")
-		l.alter("t", engine.TopicPatch{Tracked: new(true)})
+		l.Apply(l.MustConsume("t"), nack)
+		d := l.MustConsume("t")
+		l.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 		for want := 1; want <= 2; want++ {
-			l.apply(d, nack)
-			d = l.mustConsume("t")
+			l.Apply(d, nack)
+			d = l.MustConsume("t")
 			require.Equal(t, want, d.DeliveryCount)
 		}
-		require.Equal(t, 3, count[event.LeaseEnded](l))
+		require.Equal(t, 3, enginetest.Count[event.LeaseEnded](l))
 	})
 }
 
 // RTY-08: a lease from before the switch may never have reached a consumer that could ack it.
 func TestAdoptedLeaseIsNoFailure(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: time.Second})
-		l.produce("t", "leased")
-		l.mustConsume("t")
-		l.call(func(e *core) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: time.Second})
+		l.Produce("t", "leased")
+		l.MustConsume("t")
+		l.Call(func(e *engine.Core) {
 			_, err := e.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 			require.NoError(t, err)
 		})
-		l.sleep(2 * time.Second)
-		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
+		l.Sleep(2 * time.Second)
+		require.Equal(t, 1, l.MustConsume("t").DeliveryCount)
 	})
 }
 
 // RTY-08: nor does it count if the switch comes before the consume returns.
 func TestSwitchDuringAConsume(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(time.Second))
-		l.produce("t", "leased")
-		l.sleep(time.Second)
-		l.call(func(e *core) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(time.Second))
+		l.Produce("t", "leased")
+		l.Sleep(time.Second)
+		l.Call(func(e *engine.Core) {
 			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Holding: func(int) {
 				_, err := e.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
 				require.NoError(t, err)
 			}})
 			require.NoError(t, err)
 		})
-		l.sleep(2 * time.Second)
-		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
+		l.Sleep(2 * time.Second)
+		require.Equal(t, 1, l.MustConsume("t").DeliveryCount)
 	})
 }
 
@@ -490,26 +491,26 @@ func TestRunningLeaseKeepsItsLength(t *testing.T) {
 	track, shorten := engine.TopicPatch{Tracked: new(true)}, engine.TopicPatch{Visibility: new(time.Second)}
 	limit := engine.TopicPatch{Concurrency: new(5), Visibility: new(time.Second)}
 	for _, edits := range [][]engine.TopicPatch{{limit}, {track, shorten}} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: time.Minute})
-			l.produce("t", "job")
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: time.Minute})
+			l.Produce("t", "job")
 			var d *engine.Delivery
-			l.call(func(e *core) {
+			l.Call(func(e *engine.Core) {
 				var err error
 				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Second, Tentative: true})
 				require.NoError(t, err)
 			})
 			for _, edit := range edits {
-				l.alter("t", edit)
+				l.AlterTopic("t", edit)
 			}
 			for range 2 { // the second time, another ledger has resumed the lease
-				l.apply(d, private.Action{Op: private.OpExtend})
-				l.requireEmpty("t", 50*time.Second)
-				l.close()
-				l.mustBoot()
+				l.Apply(d, private.Action{Op: private.OpExtend})
+				l.RequireEmpty("t", 50*time.Second)
+				l.Close()
+				l.MustBoot()
 			}
-			require.NoError(t, l.ack(d))
+			require.NoError(t, l.Ack(d))
 		})
 	}
 }
@@ -517,13 +518,13 @@ func TestRunningLeaseKeepsItsLength(t *testing.T) {
 // RTY-01: a plain topic refuses everything that needs tracking, and has no ledger and no task for
 // one.
 func TestPlainTopicStaysPlain(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(one(0))
-		l.produce("t", "a")
-		d := l.mustConsume("t")
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(enginetest.PlainSpec(0))
+		l.Produce("t", "a")
+		d := l.MustConsume("t")
 		require.Equal(t, &engine.Delivery{Topic: "t", Key: d.Key, Payload: d.Payload, Timestamp: d.Timestamp, Handle: d.Handle}, d)
-		l.call(func(e *core) {
+		l.Call(func(e *engine.Core) {
 			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Visibility: time.Second})
 			errs := []error{
 				err,
@@ -545,35 +546,35 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 			rec, err := log.Read(0)
 			require.NoError(t, err)
 			require.Nil(t, rec.Fields)
-			require.False(t, sharedOf(e).Trackers().Started())
+			require.False(t, e.Shared().Trackers().Started())
 		})
-		l.close()
-		require.NotContains(t, l.partitionFiles(), ledger.JournalName)
+		l.Close()
+		require.NotContains(t, l.PartitionFiles(), ledger.JournalName)
 	})
 }
 
 // RTY-03: with Expire, retention ends open messages and counts them.
 func TestRetentionOfOpenMessages(t *testing.T) {
-	inHours(t, func(l *lab) {
-		require.NoError(t, l.boot(tiny))
-		spec := hourly(0)
+	enginetest.RunForHours(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		spec := enginetest.HourlySpec(0)
 		spec.Expire = true
-		l.topic(spec)
-		l.send(delayed(30, 0)...)
-		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.CreateTopic(spec)
+		l.ProduceBatch(enginetest.Delayed(30, 0)...)
+		require.NoError(t, l.Ack(l.MustConsume("t")))
 		for range 20 {
-			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: 50 * time.Minute})
+			l.Apply(l.MustConsume("t"), private.Action{Op: private.OpNackAfter, For: 50 * time.Minute})
 		}
-		l.sleep(120 * time.Minute)
-		l.requireEmpty("t", time.Second)
+		l.Sleep(120 * time.Minute)
+		l.RequireEmpty("t", time.Second)
 		lost := int64(0)
-		for _, v := range l.events {
+		for _, v := range l.Events {
 			if v, ok := v.(event.OpenExpired); ok {
 				lost += v.Count
 			}
 		}
 		require.EqualValues(t, 29, lost)
-		require.Equal(t, engine.PartitionStats{Oldest: 30, HighWatermark: 30, Committed: 29}, l.stats())
+		require.Equal(t, engine.PartitionStats{Oldest: 30, HighWatermark: 30, Committed: 29}, l.Stats())
 	})
 }
 
@@ -581,54 +582,54 @@ func TestRetentionOfOpenMessages(t *testing.T) {
 // without traffic, and comes back if the dead-letter topic is deleted.
 func TestDyingMessageWaits(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
-		inWorld(t, func(l *lab) {
+		enginetest.Run(t, func(l *enginetest.Lab) {
 			stalled := false
-			require.NoError(t, l.boot(engine.Options{Stalled: func() bool { return stalled }}))
-			l.retrying(5)
-			l.produce("t", "a")
-			d := l.mustConsume("t")
+			require.NoError(t, l.Boot(engine.Options{Stalled: func() bool { return stalled }}))
+			l.CreateRetrying(5)
+			l.Produce("t", "a")
+			d := l.MustConsume("t")
 			stalled = true
-			l.apply(d, private.Action{Op: private.OpReject})
-			l.requireEmpty("t", 5*time.Second)
-			require.EqualValues(t, 1, l.stats().Dying)
-			require.Equal(t, 1, count[event.LedgerFailed](l))
+			l.Apply(d, private.Action{Op: private.OpReject})
+			l.RequireEmpty("t", 5*time.Second)
+			require.EqualValues(t, 1, l.Stats().Dying)
+			require.Equal(t, 1, enginetest.Count[event.LedgerFailed](l))
 			if deleted {
-				l.call(func(e *core) { require.NoError(t, e.DeleteTopic("dead")) })
-				require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+				l.Call(func(e *engine.Core) { require.NoError(t, e.DeleteTopic("dead")) })
+				require.Equal(t, 2, l.MustConsume("t").DeliveryCount)
 				return
 			}
-			l.close()
-			l.mustBoot()
-			require.Equal(t, &engine.DeadLetter{Topic: "t", Reason: engine.ReasonRejected, Failures: 1}, l.mustConsume("dead").DeadLetter)
+			l.Close()
+			l.MustBoot()
+			require.Equal(t, &engine.DeadLetter{Topic: "t", Reason: engine.ReasonRejected, Failures: 1}, l.MustConsume("dead").DeadLetter)
 		})
 	}
 }
 
 // RTY-08: a journal is retried at the next tick after a short fault, and less often in a long one.
 func TestFailingJournalBacksOff(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		const tick = 10 * time.Millisecond
-		require.NoError(t, l.boot(engine.Options{TickInterval: tick}))
-		l.topic(oneTracked)
+		require.NoError(t, l.Boot(engine.Options{TickInterval: tick}))
+		l.CreateTopic(enginetest.TrackedSpec)
 		isJournal := func(path string) bool { return strings.Contains(path, ledger.JournalName) }
 		failFor := func(d time.Duration) {
-			l.produce("t", "a")
-			delivery := l.mustConsume("t")
-			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: isJournal})
-			l.apply(delivery, nackForHour)
-			l.sleep(d)
+			l.Produce("t", "a")
+			delivery := l.MustConsume("t")
+			l.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: isJournal})
+			l.Apply(delivery, nackForHour)
+			l.Sleep(d)
 		}
 		requireWrittenWithin := func(d time.Duration) {
-			written := count[event.LedgerWritten](l)
-			l.m.ClearFaults()
-			l.sleep(d)
-			require.Greater(t, count[event.LedgerWritten](l), written)
+			written := enginetest.Count[event.LedgerWritten](l)
+			l.Machine.ClearFaults()
+			l.Sleep(d)
+			require.Greater(t, enginetest.Count[event.LedgerWritten](l), written)
 		}
 
 		failFor(time.Minute)
-		attempts := count[event.LedgerRead](l)
-		l.sleep(10 * partition.LedgerBackoff)
-		require.InDelta(t, 10, count[event.LedgerRead](l)-attempts, 1)
+		attempts := enginetest.Count[event.LedgerRead](l)
+		l.Sleep(10 * partition.LedgerBackoff)
+		require.InDelta(t, 10, enginetest.Count[event.LedgerRead](l)-attempts, 1)
 		requireWrittenWithin(partition.LedgerBackoff + 5*tick)
 
 		failFor(5 * tick)
@@ -638,24 +639,24 @@ func TestFailingJournalBacksOff(t *testing.T) {
 
 // RTY-02: consumes, acks and nacks go on while the ledger cannot be written. Close reports it.
 func TestLedgerWritesFail(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(tiny))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		faults := sim.FaultPlan{SyncEIO: 1e6, Only: func(path string) bool { return strings.Contains(path, ledger.JournalName) }}
-		l.m.SetFaults(faults)
-		l.send(delayed(1, 0)...)
-		l.send(delayed(40, time.Minute)...)
-		l.send(engine.Message{Payload: []byte("last")})
-		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
-		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.requireEmpty("t", 5*time.Second) // the intake has stopped
-		require.Equal(t, 2, count[event.LedgerFailed](l))
-		l.m.ClearFaults()
-		d := l.mustConsume("t")
+		l.Machine.SetFaults(faults)
+		l.ProduceBatch(enginetest.Delayed(1, 0)...)
+		l.ProduceBatch(enginetest.Delayed(40, time.Minute)...)
+		l.ProduceBatch(engine.Message{Payload: []byte("last")})
+		l.Apply(l.MustConsume("t"), private.Action{Op: private.OpNack})
+		require.NoError(t, l.Ack(l.MustConsume("t")))
+		l.RequireEmpty("t", 5*time.Second) // the intake has stopped
+		require.Equal(t, 2, enginetest.Count[event.LedgerFailed](l))
+		l.Machine.ClearFaults()
+		d := l.MustConsume("t")
 		require.Equal(t, "last", string(d.Payload))
-		l.m.SetFaults(faults)
-		require.NoError(t, l.ack(d))
-		l.call(func(e *core) { require.ErrorContains(t, e.Close(), "ledger of t") })
+		l.Machine.SetFaults(faults)
+		require.NoError(t, l.Ack(d))
+		l.Call(func(e *engine.Core) { require.ErrorContains(t, e.Close(), "ledger of t") })
 	})
 }
 
@@ -672,22 +673,22 @@ func TestTrackedCrashAtEveryOperation(t *testing.T) {
 
 // crashTracked reports whether the script reached its n-th operation.
 func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
-	inWorld(t, func(l *lab) {
+	enginetest.Run(t, func(l *enginetest.Lab) {
 		const delay = time.Second
-		require.NoError(t, l.boot(tiny))
-		l.retrying(2, 300*time.Millisecond)
-		start, nacks, ended := l.w.Now(), map[string]int{}, map[string]bool{}
-		l.send(delayed(30, delay)...)
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		l.CreateRetrying(2, 300*time.Millisecond)
+		start, nacks, ended := l.World.Now(), map[string]int{}, map[string]bool{}
+		l.ProduceBatch(enginetest.Delayed(30, delay)...)
 		work := func() {
-			for e := l.engine; ; {
+			for e := l.Engine; ; {
 				d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
 				if errors.Is(err, engine.ErrEmpty) {
 					return
 				}
 				require.NoError(t, err)
-				require.GreaterOrEqual(t, l.since(start), delay)
+				require.GreaterOrEqual(t, l.Since(start), delay)
 				require.LessOrEqual(t, d.DeliveryCount, min(nacks[d.ID]+1, 2))
-				if envOf(e).Sleep(20 * time.Millisecond); strings.HasPrefix(string(d.Payload), "1") {
+				if e.Env().Sleep(20 * time.Millisecond); strings.HasPrefix(string(d.Payload), "1") {
 					nacks[d.ID]++
 					require.NoError(t, e.Nack("t", d.Handle))
 				} else {
@@ -696,102 +697,102 @@ func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
 				}
 			}
 		}
-		l.m.ArmCrash(kind, n)
-		l.proc.Call("work", env.Forever, work)
-		if crashed = !l.proc.Alive(); crashed {
-			require.NoError(t, l.boot(tiny))
-			l.call(func(*core) { work() })
+		l.Machine.ArmCrash(kind, n)
+		l.Process.Call("work", env.Forever, work)
+		if crashed = !l.Process.Alive(); crashed {
+			require.NoError(t, l.Boot(enginetest.TinyLedger))
+			l.Call(func(*engine.Core) { work() })
 		}
-		l.m.Disarm()
-		for d, err := l.consume("dead", 0); err == nil; d, err = l.consume("dead", 0) {
+		l.Machine.Disarm()
+		for d, err := l.Consume("dead", 0); err == nil; d, err = l.Consume("dead", 0) {
 			require.GreaterOrEqual(t, nacks[d.ID], 2)
 			ended[d.ID] = true
 		}
 		require.Len(t, ended, 30, "%v at operation %d", kind, n)
-		require.Equal(t, engine.PartitionStats{HighWatermark: 30, Committed: 29}, l.stats())
+		require.Equal(t, engine.PartitionStats{HighWatermark: 30, Committed: 29}, l.Stats())
 	})
 	return crashed
 }
 
 // a graceful stop syncs the journal of a killed process, even one that it has not opened.
 func TestStopSyncsInheritedJournal(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(journaled(1)...)
-		l.sleep(time.Second)
-		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
-		l.sleep(200 * time.Millisecond)
-		l.m.CrashProcess()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{CommitInterval: time.Minute}))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.ProduceBatch(journaled(1)...)
+		l.Sleep(time.Second)
+		l.Apply(l.MustConsume("t"), private.Action{Op: private.OpNack})
+		l.Sleep(200 * time.Millisecond)
+		l.Machine.CrashProcess()
 		const journal = "data/topics/t/p00000/" + ledger.JournalName
-		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
-		require.NoError(t, l.boot(engine.Options{}))
-		l.sleep(time.Second)
-		l.m.ClearFaults()
-		l.close()
-		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		require.NotEmpty(t, l.Machine.Disk().AtRisk(journal, 0, -1))
+		l.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
+		require.NoError(t, l.Boot(engine.Options{}))
+		l.Sleep(time.Second)
+		l.Machine.ClearFaults()
+		l.Close()
+		require.Empty(t, l.Machine.Disk().AtRisk(journal, 0, -1))
 	})
 }
 
 func TestStopSyncsJournal(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(journaled(1)...)
-		l.sleep(time.Second)
-		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
-		l.sleep(200 * time.Millisecond)
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{CommitInterval: time.Minute}))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.ProduceBatch(journaled(1)...)
+		l.Sleep(time.Second)
+		l.Apply(l.MustConsume("t"), private.Action{Op: private.OpNack})
+		l.Sleep(200 * time.Millisecond)
 		const journal = "data/topics/t/p00000/" + ledger.JournalName
-		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
-		l.close()
-		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		require.NotEmpty(t, l.Machine.Disk().AtRisk(journal, 0, -1))
+		l.Close()
+		require.Empty(t, l.Machine.Disk().AtRisk(journal, 0, -1))
 	})
 }
 
 // any use that ends a refusal makes up for the ledger that the start could not open.
 func TestLedgerOpensWhenItsRefusalEnds(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		require.NoError(t, l.boot(engine.Options{CommitInterval: time.Minute}))
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(journaled(1)...)
-		l.sleep(time.Second)
-		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
-		l.sleep(200 * time.Millisecond)
-		l.m.CrashProcess()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(engine.Options{CommitInterval: time.Minute}))
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.ProduceBatch(journaled(1)...)
+		l.Sleep(time.Second)
+		l.Apply(l.MustConsume("t"), private.Action{Op: private.OpNack})
+		l.Sleep(200 * time.Millisecond)
+		l.Machine.CrashProcess()
 		const journal = "data/topics/t/p00000/" + ledger.JournalName
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
-		require.NoError(t, l.boot(engine.Options{}))
-		l.sleep(time.Second)
-		l.m.ClearFaults()
-		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
-		l.call(func(e *core) {
+		l.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
+		require.NoError(t, l.Boot(engine.Options{}))
+		l.Sleep(time.Second)
+		l.Machine.ClearFaults()
+		require.NotEmpty(t, l.Machine.Disk().AtRisk(journal, 0, -1))
+		l.Call(func(e *engine.Core) {
 			_, err := e.Replay("t", 0, 0)
 			require.NoError(t, err)
 		})
-		l.sleep(2 * time.Second)
-		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		l.Sleep(2 * time.Second)
+		require.Empty(t, l.Machine.Disk().AtRisk(journal, 0, -1))
 	})
 }
 
 // OBS-11: a passing error must not leave a partition that nobody uses listed as refused.
 func TestRefusalOfAnUnusedPartitionEnds(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.send(journaled(1)...)
-		l.sleep(time.Second)
-		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
-		l.sleep(2 * time.Second)
-		l.m.CrashProcess()
+	enginetest.Run(t, func(l *enginetest.Lab) {
+		l.MustBoot()
+		l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.ProduceBatch(journaled(1)...)
+		l.Sleep(time.Second)
+		l.Apply(l.MustConsume("t"), private.Action{Op: private.OpNack})
+		l.Sleep(2 * time.Second)
+		l.Machine.CrashProcess()
 		const journal = "data/topics/t/p00000/" + ledger.JournalName
-		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
-		l.mustBoot()
-		l.sleep(time.Minute)
-		l.call(func(e *core) { require.Equal(t, 1, e.RefusedPartitions()) })
-		l.m.ClearFaults()
-		l.sleep(time.Minute)
-		l.call(func(e *core) { require.Zero(t, e.RefusedPartitions()) })
+		l.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
+		l.MustBoot()
+		l.Sleep(time.Minute)
+		l.Call(func(e *engine.Core) { require.Equal(t, 1, e.RefusedPartitions()) })
+		l.Machine.ClearFaults()
+		l.Sleep(time.Minute)
+		l.Call(func(e *engine.Core) { require.Zero(t, e.RefusedPartitions()) })
 	})
 }
 
@@ -799,32 +800,32 @@ func TestRefusalOfAnUnusedPartitionEnds(t *testing.T) {
 // partition.
 func TestInheritedCheckpointBecomesDurable(t *testing.T) {
 	for _, next := range []string{"stays", "stops", "fails once"} {
-		inWorld(t, func(l *lab) {
+		enginetest.Run(t, func(l *enginetest.Lab) {
 			const journal = "data/topics/t/p00000/" + ledger.JournalName
-			l.mustBoot()
-			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-			l.produce("t", "a")
-			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
-			l.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6})
-			l.sleep(time.Second)
-			l.m.CrashProcess()
-			l.m.ClearFaults()
-			require.Contains(t, l.partitionFiles(), ledger.JournalName)
-			require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+			l.MustBoot()
+			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.Produce("t", "a")
+			l.Apply(l.MustConsume("t"), private.Action{Op: private.OpNack})
+			l.Machine.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6})
+			l.Sleep(time.Second)
+			l.Machine.CrashProcess()
+			l.Machine.ClearFaults()
+			require.Contains(t, l.PartitionFiles(), ledger.JournalName)
+			require.NotEmpty(t, l.Machine.Disk().AtRisk(journal, 0, -1))
 			stray := ledger.Run{ID: 42}.Name() // as if the crash had come before its removal
-			f, err := l.partitionDir().Create(stray)
+			f, err := l.PartitionDir().Create(stray)
 			require.NoError(t, err)
 			require.NoError(t, f.Close())
 			if next == "fails once" {
-				l.m.ArmFault(sim.FailEIO, sim.OpSync, journal+".tmp", 1)
+				l.Machine.ArmFault(sim.FailEIO, sim.OpSync, journal+".tmp", 1)
 			}
-			if l.mustBoot(); next == "stops" {
-				l.close()
+			if l.MustBoot(); next == "stops" {
+				l.Close()
 			} else {
-				l.sleep(time.Second)
+				l.Sleep(time.Second)
 			}
-			require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
-			require.NotContains(t, l.partitionFiles(), stray)
+			require.Empty(t, l.Machine.Disk().AtRisk(journal, 0, -1))
+			require.NotContains(t, l.PartitionFiles(), stray)
 		})
 	}
 }
@@ -832,11 +833,11 @@ func TestInheritedCheckpointBecomesDurable(t *testing.T) {
 // closedWithRuns returns a data directory whose topic t has delayed messages in runs.
 func closedWithRuns(t *testing.T) (dir, partition string) {
 	dir = t.TempDir()
-	e, err := engine.OpenCore(dir, tiny)
+	e, err := engine.OpenCore(dir, enginetest.TinyLedger)
 	require.NoError(t, err)
 	_, err = e.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 	require.NoError(t, err)
-	require.NoError(t, e.ProduceBatch("t", delayed(20, time.Hour)))
+	require.NoError(t, e.ProduceBatch("t", enginetest.Delayed(20, time.Hour)))
 	require.Eventually(t, func() bool {
 		s, err := e.Stats("t")
 		return err == nil && s[0].Delayed == 20
@@ -851,8 +852,8 @@ func TestLedgerBeyondTheLog(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(partition, fmt.Sprintf("%020d.log", 0))))
 	require.NoError(t, os.Remove(filepath.Join(partition, segment.BoundsFile)))
 	require.NoError(t, os.Remove(filepath.Join(dir, statefile.CleanMarkName)))
-	e := openReal(t, dir)
-	require.NoError(t, e.ProduceBatch("t", delayed(25, 0)))
+	e := enginetest.OpenReal(t, dir)
+	require.NoError(t, e.ProduceBatch("t", enginetest.Delayed(25, 0)))
 	for offset := range 25 {
 		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: time.Hour})
 		require.NoError(t, err)
@@ -865,8 +866,8 @@ func TestLedgerBeyondTheLog(t *testing.T) {
 func TestDamagedLedger(t *testing.T) {
 	dir, partition := closedWithRuns(t)
 	require.NoError(t, os.Truncate(filepath.Join(partition, ledger.JournalName), 20))
-	e := openReal(t, dir)
-	require.NoError(t, e.ProduceBatch("t", delayed(1, 0)))
+	e := enginetest.OpenReal(t, dir)
+	require.NoError(t, e.ProduceBatch("t", enginetest.Delayed(1, 0)))
 	require.True(t, e.AwaitDispatched(env.Forever))
 	_, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 	require.ErrorIs(t, err, engine.ErrRefused)
@@ -880,14 +881,14 @@ func TestDamagedLedger(t *testing.T) {
 
 // Retention reports the open messages that it removes from a closed partition without consumers.
 func TestRetentionOfClosedLedger(t *testing.T) {
-	inHours(t, func(l *lab) {
-		require.NoError(t, l.boot(tiny))
-		spec := hourly(0)
+	enginetest.RunForHours(t, func(l *enginetest.Lab) {
+		require.NoError(t, l.Boot(enginetest.TinyLedger))
+		spec := enginetest.HourlySpec(0)
 		spec.Expire = true
-		l.topic(spec)
-		l.send(delayed(30, 0)...)
-		l.sleep(80 * time.Minute)
-		require.Contains(t, l.events, event.OpenExpired{Key: engine.Key{Topic: "t"}, Count: 30})
+		l.CreateTopic(spec)
+		l.ProduceBatch(enginetest.Delayed(30, 0)...)
+		l.Sleep(80 * time.Minute)
+		require.Contains(t, l.Events, event.OpenExpired{Key: engine.Key{Topic: "t"}, Count: 30})
 	})
 }
 
@@ -895,7 +896,7 @@ func TestRetentionOfClosedLedger(t *testing.T) {
 // detector. Close comes while the clients are still running.
 func TestTrackedRacesOnRealFiles(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
-	o := tiny
+	o := enginetest.TinyLedger
 	o.IdleAfter = time.Second
 	e, err := engine.OpenCore(t.TempDir(), o)
 	require.NoError(t, err)
@@ -925,7 +926,7 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 	}
 	client(time.Millisecond, func(i int) error { return e.Produce(engine.Message{Topic: "t", Payload: fmt.Append(nil, i)}) })
 	client(5*time.Millisecond, func(i int) error {
-		messages := delayed(20, time.Duration(i%8)*30*time.Millisecond)
+		messages := enginetest.Delayed(20, time.Duration(i%8)*30*time.Millisecond)
 		messages[0].ID = fmt.Sprint(i / 2)
 		return e.ProduceBatch("t", messages)
 	})
@@ -962,20 +963,20 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 
 // A journal that a crash has left cannot be synced if it is lost, which must not fail every stop.
 func TestStopIgnoresALostInheritedJournal(t *testing.T) {
-	for _, harm := range []func(l *lab){
-		func(l *lab) { l.tamper("topics/t/p00000", moveAway) },
-		func(l *lab) { l.editPartition(editJournal(func(b []byte) []byte { b[0] ^= 1; return b })) },
+	for _, harm := range []func(l *enginetest.Lab){
+		func(l *enginetest.Lab) { l.Tamper("topics/t/p00000", enginetest.MoveAway) },
+		func(l *enginetest.Lab) { l.EditPartition(editJournal(func(b []byte) []byte { b[0] ^= 1; return b })) },
 	} {
-		inWorld(t, func(l *lab) {
-			l.mustBoot()
-			l.topic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-			l.send(delayed(1, time.Hour)...)
-			l.sleep(3 * time.Second)
-			l.m.CrashProcess()
+		enginetest.Run(t, func(l *enginetest.Lab) {
+			l.MustBoot()
+			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.ProduceBatch(enginetest.Delayed(1, time.Hour)...)
+			l.Sleep(3 * time.Second)
+			l.Machine.CrashProcess()
 			harm(l)
-			l.mustBoot()
-			l.sleep(time.Second)
-			l.close()
+			l.MustBoot()
+			l.Sleep(time.Second)
+			l.Close()
 		})
 	}
 }
