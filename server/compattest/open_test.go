@@ -141,11 +141,8 @@ func checkUnchanged(a *api, rec *record) {
 			await(a.t, time.Minute, func() error { return checkOpen(a, topic, rec.Open[topic]) })
 		}
 	}
-	for _, e := range rec.Exchanges {
-		response, err := a.send(e)
-		if assert.NoError(a.t, err) && e.Response != nil {
-			assert.NoError(a.t, contains(response, e.Response, e.Request))
-		}
+	for _, e := range slices.Concat(rec.Exchanges, rec.Restorable) {
+		assert.NoError(a.t, a.repeat(e))
 	}
 	if rec.Owed != nil { // the nodes can still decrypt the remote's password
 		ready := slices.Repeat([]any{object{"state": "ready"}}, max(len(rec.Peers), 1))
@@ -218,6 +215,9 @@ func checkDelivery(a *api, rec *record) {
 	for _, topic := range slices.Sorted(maps.Keys(rec.Open)) {
 		if slices.Contains(rec.Expiring, topic) {
 			continue
+		}
+		if a.do("GET /v1/topics/"+topic, nil)["fanout_only"] == true { // it refuses consumes
+			a.do("PATCH /v1/topics/"+topic, object{"fanout_only": false})
 		}
 		want := slices.AppendSeq(rec.Owed[topic], maps.Keys(rec.Open[topic]))
 		var got []string

@@ -56,17 +56,29 @@ type record struct {
 	Expiring []string
 	// Exchanges read the settings, the users and the stored messages, and use IDs and leases.
 	Exchanges []exchange
+	// Restorable has further exchanges, which must also be the same after a restore of the backup.
+	Restorable []exchange
 	// Topics has each engine.Topic, if the library wrote the data.
 	Topics []any
 }
 
-// exchange is a request that succeeded, and the part of its response that must not change.
+// exchange is a request, and the part of its response that must not change.
 type exchange struct {
 	User     string // name:password
 	Request  string // "METHOD /path", or the name of an SQS action
 	Body     any
 	Response any
+	Refusal  int `json:",omitempty"` // the status, if the request must fail
 }
+
+// refusal is a response whose status is not 2xx.
+type refusal struct {
+	request string
+	status  int
+	body    []byte
+}
+
+func (r refusal) Error() string { return fmt.Sprintf("%s: %d: %s", r.request, r.status, r.body) }
 
 type object = map[string]any
 
@@ -79,7 +91,7 @@ type api struct {
 	now         func() time.Time // the node's wall clock
 }
 
-// send returns the decoded response to e. Any status but 2xx is an error.
+// send returns the decoded response to e. Any status but 2xx is a [refusal].
 func (a *api) send(e exchange) (response any, err error) {
 	var body []byte
 	if e.Body != nil {
@@ -107,12 +119,29 @@ func (a *api) send(e exchange) (response any, err error) {
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode/100 != 2 {
-		err = fmt.Errorf("%s: %s: %s", e.Request, resp.Status, text)
+		err = refusal{e.Request, resp.StatusCode, text}
 	}
 	if err == nil && len(text) > 0 {
 		err = json.Unmarshal(text, &response)
 	}
 	return response, err
+}
+
+// repeat makes the request of e, and returns an error unless its outcome is the recorded one.
+func (a *api) repeat(e exchange) error {
+	response, err := a.send(e)
+	if refused, ok := errors.AsType[refusal](err); ok && refused.status == e.Refusal {
+		return nil
+	}
+	switch {
+	case err != nil:
+		return err
+	case e.Refusal != 0:
+		return fmt.Errorf("%s was not refused with %d", e.Request, e.Refusal)
+	case e.Response == nil:
+		return nil
+	}
+	return contains(response, e.Response, e.Request)
 }
 
 // do makes a request as the admin, which must succeed.

@@ -42,6 +42,9 @@ func checkRestore(a *api, rec *record, dir string) {
 		assert.ElementsMatch(a.t, want, got, topic)
 	}
 
+	for _, e := range rec.Restorable {
+		assert.NoError(a.t, a.repeat(e), "after the restore")
+	}
 	_, err := a.send(exchange{User: "ann:her second password", Request: "GET /v1/topics/ann-owns"})
 	assert.NoError(a.t, err)
 	listed := slices.IndexFunc(rec.Exchanges, func(e exchange) bool { return strings.HasPrefix(e.Request, "GET /v1/topics?") })

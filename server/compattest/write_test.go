@@ -37,11 +37,12 @@ func TestWrite(t *testing.T) {
 	require.NoError(t, os.MkdirAll(out, 0o755))
 	bin := t.TempDir()
 	require.NoError(t, os.CopyFS(filepath.Join(*source, "cmd", "library"), os.DirFS("testdata/library")))
-	run(t, *source, "go", "build", "-o", bin, "./cmd/narad", "./cmd/library")
+	run(t, *source, "go", "build", "-trimpath", "-o", bin, "./cmd/narad", "./cmd/library")
 
 	for _, end := range []string{"stopped", "killed"} {
 		for kind, nodes := range map[string]int{"library": 0, "node": 1, "cluster": 3} {
 			t.Run(kind+"-"+end, func(t *testing.T) {
+				t.Parallel() // each waits for the minute in which its schedules are due
 				dir := t.TempDir()
 				if nodes == 0 {
 					run(t, dir, filepath.Join(bin, "library"), end)
@@ -54,24 +55,21 @@ func TestWrite(t *testing.T) {
 	}
 }
 
-func run(t *testing.T, dir string, command ...string) string {
+func run(t *testing.T, dir string, command ...string) {
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Dir = dir
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	return string(out)
 }
 
 // writer fills a running server, and records what it has stored.
 type writer struct {
 	api
 	record
-	help string // of the build's commands, which shows the features that it has
 }
 
 func writeWithServer(t *testing.T, binary, dir string, nodes int, kill bool) {
 	w := &writer{record: record{Open: map[string]map[string]object{}, Owed: map[string][]string{}}}
-	w.help = run(t, dir, binary, "topic", "add", "--help") + run(t, dir, binary, "--help")
 	target, authority := startRemote(t, binary)
 	targetHost, targetPort, _ := net.SplitHostPort(target.API)
 	c := must(testcluster.New(testcluster.Config{
@@ -105,27 +103,24 @@ func writeWithServer(t *testing.T, binary, dir string, nodes int, kill bool) {
 	w.addTopics()
 	w.addFamily(target, authority)
 	w.addQueues()
-	if strings.Contains(w.help, "--schedule") {
-		w.addSchedules()
-		w.addWithoutWorkers()
+	w.addSchedules()
+	w.addWithoutWorkers()
+	w.addFanoutOnly()
+	w.addEndings("endings", 1)
+	if nodes > 1 {
+		w.addEndings("replicated-endings", 3)
 	}
+	w.addDeclared()
+	w.recordReadGrant()
 	for i := range nodes {
 		// With one partition each, they go to different nodes, and no message can be rerouted.
-		settings := object{"tracked": true, "partitions": 1}
-		if !strings.Contains(w.help, "--concurrency") { // such a build needs three
-			settings["partitions"] = 3
-		}
-		w.create(fmt.Sprint("undispatched-", i), settings)
+		w.create(fmt.Sprint("undispatched-", i), object{"tracked": true, "partitions": 1})
 	}
 	w.recordTopics()
 	name, password, _ := strings.Cut(admin, ":")
 	asAdmin := []string{binary, "-s", first.URL(), "-u", name, "-p", password}
-	if strings.Contains(w.help, "\n  message ") && strings.Contains(run(t, dir, binary, "message", "--help"), "export") {
-		run(t, dir, append(asAdmin, "message", "export", exportedTopic, "-o", exportFile)...)
-	}
-	if strings.Contains(w.help, "\n  backup ") {
-		run(t, dir, append(asAdmin, "backup", backupDir)...)
-	}
+	run(t, dir, append(asAdmin, "message", "export", exportedTopic, "-o", exportFile)...)
+	run(t, dir, append(asAdmin, "backup", backupDir)...)
 
 	end := (*testcluster.Node).Stop
 	if kill {
@@ -186,6 +181,13 @@ func (w *writer) keep(user, request string, body any, volatile ...string) any {
 	return response
 }
 
+// expect makes a request whose outcome must be as e says, and returns e for the record.
+func (w *writer) expect(e exchange) exchange {
+	require.NoError(w.t, json.Unmarshal(must(json.Marshal(e.Response)), &e.Response))
+	await(w.t, testcluster.Timeout, func() error { return w.repeat(e) })
+	return e
+}
+
 // without removes fields from a JSON value, at any depth.
 func without(value any, names []string) any {
 	switch v := value.(type) {
@@ -213,6 +215,8 @@ func (w *writer) addUsers() {
 	}
 	w.do("POST /v1/users", object{"username": "ann", "password": "her first password", "grants": grants})
 	w.do("POST /v1/users/ann/keys", nil)
+	name, password, _ := strings.Cut(reader, ":")
+	w.do("POST /v1/users", object{"username": name, "password": password, "grants": readerGrants})
 	w.do("POST /v1/users", object{"username": "gone", "password": "a deleted password"})
 	w.do("DELETE /v1/users/gone", nil)
 
@@ -220,11 +224,27 @@ func (w *writer) addUsers() {
 	_, err := w.send(exchange{User: ann, Request: "POST /v1/topics", Body: object{"name": "ann-owns"}})
 	require.NoError(w.t, err)
 	rotation := object{"new_password": "her second password", "keep_old_password": true}
-	if _, err := w.send(exchange{User: admin, Request: "PUT /v1/users/ann/password", Body: rotation}); err == nil {
-		w.keep("ann:her second password", "GET /v1/users/ann/keys", nil)
-	}
+	w.do("PUT /v1/users/ann/password", rotation)
+	w.keep("ann:her second password", "GET /v1/users/ann/keys", nil)
 	w.keep(ann, "GET /v1/users/ann/keys", nil)
 	w.keep(admin, "GET /v1/users", nil)
+}
+
+const reader = "reader:the password of the reader"
+
+var readerGrants = []object{{"action": "read", "patterns": []string{exportedTopic}}}
+
+// recordReadGrant records that the reader can look at one topic, and do no more than that.
+func (w *writer) recordReadGrant() {
+	const topic = "GET /v1/topics/" + exportedTopic
+	for _, e := range []exchange{
+		{User: admin, Request: "GET /v1/users/reader", Response: object{"grants": readerGrants}},
+		{User: reader, Request: topic + "/messages"},
+		{User: reader, Request: topic + "/consume", Refusal: http.StatusForbidden},
+		{User: reader, Request: "GET /v1/topics/durable/messages", Refusal: http.StatusForbidden},
+	} {
+		w.Restorable = append(w.Restorable, w.expect(e))
+	}
 }
 
 const (
@@ -259,15 +279,11 @@ func (w *writer) addTopics() {
 			"tracked": true, "backoff_ms": []int{1000, hourMs}, "dedup_window_ms": 24 * hourMs, "dedup_records": 500,
 			"max_deliveries": 5, "dead_letter_topic": "tracked-dead",
 		},
-	}
-	if strings.Contains(w.help, "--key-rate") {
-		kinds["limited"] = object{
+		"limited": {
 			"tracked": true, "concurrency": 20, "rate": "1000/s", "burst_ms": 500,
 			"fair": true, "key_concurrency": 10, "key_rate": "500/s", "weights": object{"key": 3},
-		}
-	}
-	if strings.Contains(w.help, "--max-size") {
-		kinds["sized"] = object{"tracked": true, "max_size_bytes": 1 << 30}
+		},
+		"sized": {"tracked": true, "max_size_bytes": 1 << 30},
 	}
 	if w.Peers != nil {
 		kinds["replicated-plain"] = object{"replicas": 3}
@@ -305,11 +321,23 @@ func (w *writer) produce(topic, job, query string) {
 	w.Open[topic][payloadOf(job)] = object{"state": "ready"}
 }
 
+// lease produces a job and leases it. It returns the request that acks it.
+func (w *writer) lease(topic, job, query string) string {
+	w.produce(topic, job, query)
+	return w.consume(topic, job)
+}
+
+// consume leases a job, which must be the topic's next. It returns the request that acks it.
+func (w *writer) consume(topic, job string) string {
+	m := w.do("GET /v1/topics/"+topic+"/consume?wait=10s", nil)
+	require.Equal(w.t, object{"job": job}, m["payload"])
+	return "POST /v1/topics/" + topic + "/ack?receipt_handle=" + url.QueryEscape(m["receipt_handle"].(string))
+}
+
 // fill brings one message into each state.
 func (w *writer) fill(name string, topic object) {
 	tracked, ordered := topic["tracked"] == true, topic["ordered"] == true
 	open := w.Open[name]
-	// lease produces a job and leases it. It returns the request that acks it.
 	lease := func(job string) string {
 		query := "key=key" // one partition, so that an ack can be ahead of a lease
 		if ordered {
@@ -318,10 +346,7 @@ func (w *writer) fill(name string, topic object) {
 		if tracked {
 			query += "&id=" + job
 		}
-		w.produce(name, job, query)
-		m := w.do("GET /v1/topics/"+name+"/consume?wait=10s", nil)
-		require.Equal(w.t, object{"job": job}, m["payload"])
-		return "POST /v1/topics/" + name + "/ack?receipt_handle=" + url.QueryEscape(m["receipt_handle"].(string))
+		return w.lease(name, job, query)
 	}
 
 	w.do(lease("acked"), nil)
@@ -392,8 +417,8 @@ func (w *writer) addFamily(target *testcluster.Node, authority string) {
 	w.keep(admin, "GET /v1/remotes/offsite?nodes=false", nil)
 }
 
-// addSchedules creates a topic whose schedule has yet to run, and one whose schedule has run once.
-// Neither is due again for months.
+// addSchedules creates a topic whose schedule has yet to run, one whose schedule has run once, and
+// one that has skipped an occurrence because a manual run was open. None is due again for months.
 func (w *writer) addSchedules() {
 	yearly := func(at time.Time) string {
 		return fmt.Sprintf("%d %d %d %d *", at.Minute(), at.Hour(), at.Day(), at.Month())
@@ -402,21 +427,36 @@ func (w *writer) addSchedules() {
 		"tracked": true, "schedule": yearly(time.Now().Add(100 * day)), "time_zone": "Europe/Berlin",
 		"schedule_payload": payloadOf("not yet"),
 	})
-	due := time.Now().UTC().Add(5 * time.Second).Truncate(time.Minute).Add(time.Minute)
+	due := time.Now().UTC().Add(10 * time.Second).Truncate(time.Minute).Add(time.Minute)
 	w.create("scheduled-ran", object{
 		"tracked": true, "schedule": yearly(due), "schedule_payload": payloadOf("ran"),
 	})
 	w.Open["scheduled-ran"][payloadOf("ran")] = object{"state": "ready"}
+	w.create("scheduled-skips", object{
+		"tracked": true, "schedule": yearly(due), "schedule_payload": payloadOf("manual"), "overlap": "skip",
+	})
+	const runManually = "POST /v1/topics/scheduled-skips/schedule/run"
+	manual := w.do(runManually, nil)
+	w.Open["scheduled-skips"][payloadOf("manual")] = object{"state": "ready"}
+
 	await(w.t, 2*time.Minute, func() error {
 		if w.do("GET /v1/topics/scheduled-ran", nil)["last_run"] == nil {
 			return errors.New("the schedule has not run")
 		}
 		return nil
 	})
+	const describe = "GET /v1/topics/scheduled-skips"
+	skips := object{"overlap": "skip", "skipped_runs": 1, "last_skipped_run": due}
+	w.Restorable = append(w.Restorable,
+		w.expect(exchange{User: admin, Request: describe, Response: skips}),
+		w.expect(exchange{User: admin, Request: runManually, Refusal: http.StatusConflict}))
+	w.Exchanges = append(w.Exchanges, w.expect(exchange{
+		User: admin, Request: describe, Response: object{"manual_run": manual["scheduled_for"]},
+	}))
 }
 
 // addWithoutWorkers creates tracked topics that have never had a consume, beside relatives that
-// have. 071e1f0d marks them in its metadata as holding only copies, which later builds must ignore.
+// have. They must keep their jobs, although some builds have marked them as holding only copies.
 func (w *writer) addWithoutWorkers() {
 	tracked := func() object { return object{"tracked": true} }
 	childOf := func(parent string) object { return object{"tracked": true, "parent": parent} }
@@ -435,6 +475,80 @@ func (w *writer) addWithoutWorkers() {
 	}
 	w.Open["worked-child"] = w.Open["unworked-parent"]
 	w.Open["unworked-child"] = w.Open["worked-parent"]
+}
+
+// addFanoutOnly creates three fanout-only parents: one has handed its jobs on, one keeps them for a
+// delay child, and one keeps them because it has no child.
+func (w *writer) addFanoutOnly() {
+	const handed, owing, childless = "fanout-handed", "fanout-owing", "fanout-childless"
+	for _, parent := range []string{handed, owing, childless} {
+		w.create(parent, object{"tracked": true, "fanout_only": true})
+		w.Restorable = append(w.Restorable, w.expect(exchange{
+			User: admin, Request: "GET /v1/topics/" + parent + "/consume", Refusal: http.StatusConflict,
+		}))
+	}
+	w.create(handed+"-child", object{"tracked": true, "parent": handed})
+	w.create(owing+"-child", object{"tracked": true, "parent": owing, "fanout_delay_ms": 24 * hourMs})
+	for i := range 4 {
+		for _, parent := range []string{handed, owing, childless} {
+			job := fmt.Sprint("copied-", i)
+			w.produce(parent, job, fmt.Sprintf("key=%d&id=%s", i, job))
+		}
+	}
+
+	w.Open[handed+"-child"], w.Open[handed] = w.Open[handed], map[string]object{}
+	w.Owed[owing+"-child"] = slices.Sorted(maps.Keys(w.Open[owing]))
+	delete(w.Open, owing) // its jobs leave it when they are due, and a backup has them in the child
+	for i := range 4 {
+		w.recordFate(handed, fmt.Sprint("copied-", i), "finished")
+		w.recordFate(owing, fmt.Sprint("copied-", i), "waiting")
+	}
+}
+
+// addEndings creates a topic with a job that has ended in each way. None has an open message, so
+// only the partition's record of endings tells them apart.
+func (w *writer) addEndings(topic string, replicas int) {
+	dead := topic + "-dead"
+	w.create(dead, object{"tracked": true, "replicas": replicas})
+	w.create(topic, object{"tracked": true, "replicas": replicas, "max_deliveries": 5, "dead_letter_topic": dead})
+
+	w.do(w.lease(topic, "finished", "key=key&id=finished"), nil)
+	w.do(w.lease(topic, "dead", "key=key&id=dead")+"&extend=0&dead=true&error=invalid", nil)
+	w.do(w.consume(dead, "dead"), nil)
+	w.produce(topic, "deleted", "key=key&id=deleted")
+	w.do("POST /v1/topics/"+topic+"/jobs/cancel?id=deleted", nil)
+	clear(w.Open[topic])
+	for _, state := range []string{"finished", "dead", "deleted"} {
+		w.recordFate(topic, state, state)
+	}
+}
+
+// recordFate records what a search says of the job with an ID.
+func (w *writer) recordFate(topic, id, state string) {
+	w.Exchanges = append(w.Exchanges, w.expect(exchange{
+		User: admin, Request: "GET /v1/topics/" + topic + "/jobs?id=" + id,
+		Response: object{"jobs": []object{{"state": state}}, "gaps": []string{}},
+	}))
+}
+
+// addDeclared creates a topic with one setting from a topic file and one by hand. A later version
+// of that file undoes only the first, and another file neither.
+func (w *writer) addDeclared() {
+	const path = "/etc/narad/topics.yaml"
+	w.do("POST /v1/apply", object{"path": path, "file": "topics: {declared: {max-in-flight: 9}}"})
+	w.do("PATCH /v1/topics/declared", object{"dedup_records": 500})
+	w.Open["declared"] = map[string]object{}
+
+	plan := func(path string, want object) exchange {
+		return w.expect(exchange{
+			User: admin, Request: "POST /v1/apply",
+			Body:     object{"path": path, "file": "topics: {declared: }", "dry_run": true},
+			Response: object{"topics": []object{want}},
+		})
+	}
+	w.Restorable = append(w.Restorable,
+		plan(path, object{"action": "change", "settings": []object{{"name": "max-in-flight"}}}),
+		plan("/etc/narad/other.yaml", object{"action": "none"}))
 }
 
 // addQueues creates a standard and a FIFO queue, each with a dead-letter queue.

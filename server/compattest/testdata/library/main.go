@@ -12,7 +12,7 @@ import (
 	"narad/engine"
 )
 
-// The specs are JSON, so that a build ignores the settings that it lacks. Durations are in
+// The specs are JSON, so that this program outlasts changes to their Go types. Durations are in
 // nanoseconds.
 var specs = []string{
 	`{"Name":"plain","Retention":0}`,
@@ -24,6 +24,7 @@ var specs = []string{
 	`{"Name":"durable","DurableLeases":true,"DeleteAcked":true}`,
 	`{"Name":"ordered","Ordered":true}`,
 	`{"Name":"limited","Tracked":true,"Concurrency":20,"Fair":true,"Weights":{"key":3},"MaxSizeBytes":1073741824}`,
+	`{"Name":"fanout-only","Tracked":true,"FanoutOnly":true}`,
 	`{"Name":"undispatched","Tracked":true}`,
 }
 
@@ -45,10 +46,12 @@ func main() {
 		check(json.Unmarshal([]byte(text), &spec))
 		t := must(e.CreateTopic(ctx, spec))
 		open[t.Name] = map[string]object{}
-		if t.Name != "tracked-dead" && t.Name != "undispatched" {
+		if t.Name != "tracked-dead" && t.Name != "undispatched" && !t.FanoutOnly {
 			fill(t)
 		}
 	}
+	check(e.Produce(ctx, engine.Message{Topic: "fanout-only", Payload: []byte("kept")}))
+	open["fanout-only"]["kept"] = object{"state": "ready"}
 	must(e.AlterTopic(ctx, "paused", engine.TopicPatch{DeliveryPaused: new(true)}))
 	time.Sleep(2 * time.Second) // a crash may undo the acks of the last second
 
@@ -61,6 +64,10 @@ func main() {
 	check(os.WriteFile("record.json", must(json.MarshalIndent(object{
 		"Written": time.Now(), "Open": open, "Expiring": []string{"plain-week"},
 		"Topics": must(e.Topics(ctx, "", 100)),
+		"Exchanges": []object{{
+			"User": "admin:the password of the admin", "Request": "GET /v1/topics/tracked/jobs?id=id-acked",
+			"Response": object{"jobs": []object{{"state": "finished"}}},
+		}},
 	}, "", " ")), 0o600))
 	check(e.ProduceBatch(ctx, "undispatched", last))
 	if os.Args[1] == "stopped" {
