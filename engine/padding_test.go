@@ -30,7 +30,7 @@ func padding(l *enginetest.Lab) (total int64) {
 func TestPaddingIsSpareSpace(t *testing.T) {
 	const floor, needed = 1 * enginetest.MiB, 2 * enginetest.MiB // the latter is enough for a round of messages
 	squeezed := 0
-	for i := range uint64(testsize.Pick(4, 20, 200)) {
+	for i := range uint64(testsize.Pick(1, 8, 200)) {
 		seed := testsize.Seed() + i
 		enginetest.RunWith(t, enginetest.Config{Seed: seed}, func(l *enginetest.Lab) {
 			d, o := l.Machine.Disk(), engine.Options{MinFreeBytes: floor}

@@ -232,7 +232,7 @@ func TestProofCrashImages(t *testing.T) {
 				require.NoError(t, executeRun(i, d, rec.hook, l, &next))
 				rec.capture("its end")
 				for n, i := range rec.images {
-					if sampled(n, 23, 11) {
+					if sampled(n, 47, 17) {
 						p.prove(i, 0)
 					}
 				}

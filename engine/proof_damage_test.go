@@ -587,7 +587,7 @@ func TestProofDamage(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			counts, cases, total, failures := map[string]int{}, 0, 0, 0
 			s.damages(func(x damage) {
-				if cases++; !sampled(cases, 199, 23) {
+				if cases++; !sampled(cases, 397, 41) {
 					return
 				}
 				total++

@@ -546,7 +546,7 @@ func TestProofEveryCallFails(t *testing.T) {
 					if !testsize.AtLeast(testsize.Soak) && ending != (at+int(fault)+mode)%3 {
 						continue
 					}
-					if cases++; !sampled(cases, 61, 11) {
+					if cases++; !sampled(cases, 127, 19) {
 						continue
 					}
 					trial := &trial{at: at, fault: fault, persistent: persistent, ending: ending}

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testutil/testsize"
 )
 
 // scatteredLog is a log whose cache holds only its last block.
@@ -56,8 +58,8 @@ func (s *scatteredLog) readShuffled(t *testing.T) (bytes int) {
 }
 
 func TestScatteredReadsDoNotCostAFrameEach(t *testing.T) {
-	for _, codec := range []Codec{CodecNone, CodecZstd} {
-		for _, batch := range []int{5, 1000} {
+	for _, codec := range []Codec{CodecNone, CodecZstd}[:testsize.Pick(1, 2)] {
+		for _, batch := range []int{1000, 5}[:testsize.Pick(1, 1, 2)] {
 			t.Run(fmt.Sprint(codec, "/", batch), func(t *testing.T) {
 				const n, size = 4000, 1000
 				s := newScatteredLog(t, codec, n, size, batch)

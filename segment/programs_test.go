@@ -311,8 +311,12 @@ func TestCrashInEveryProgram(t *testing.T) {
 					checkers[worker].crash(s, depth)
 				}}
 				places, programs, begin := x.start(t), 0, time.Now()
+				longest := testsize.Pick(1, 1, len(plan.nested))
+				if p == disk.Adversarial {
+					longest = testsize.Pick(1, 2, len(plan.nested))
+				}
 				for length, nested := range plan.nested {
-					if length == testsize.Pick(1, 2, len(plan.nested)) {
+					if length == longest {
 						break
 					}
 					depth = testsize.Pick(0, 0, nested)

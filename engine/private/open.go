@@ -103,7 +103,7 @@ type MessageFilter struct {
 	ID     string
 	Source string // the topic that a dead letter failed in
 	Error  string // a part of the last error, or of a dead letter's
-	Runs   bool   // only the runs of the topic's schedule; it needs metastore.LevelOverlap
+	Runs   bool   // only the runs of the topic's schedule
 }
 
 // Allows reports whether a message in one of the states can match.
@@ -159,8 +159,6 @@ const (
 	MaxNamed = 1000 // messages in a page or in a [NamedAction]
 	// PageBytes is the sum of [OpenMessage.Bytes] at which no further message is added.
 	PageBytes = 1 << 20
-	// MaxDeleted bounds [ListResult.Deleted]. One record names at most MaxNamed deletions.
-	MaxDeleted = 2 * MaxNamed
 )
 
 // ListQuery asks a partition for its first open messages among the offsets [From, End).
@@ -173,15 +171,12 @@ type ListQuery struct {
 	Complete bool
 	// Settled also lists the settled messages, and shows each as if no consumer had had it.
 	Settled bool
-	// Deletions, together with Settled, asks for [ListResult.Deleted]. Only a node below
-	// metastore.LevelEndings sets it.
-	Deletions bool
 	// Origins asks for [OpenMessage.Origin].
 	Origins bool
 	// Vacancies, together with Settled, asks for [ListResult.Vacant].
 	Vacancies bool
 	// Endings asks for [ListResult.Intact] together with Settled, and otherwise for
-	// [ListResult.Endings]. It needs metastore.LevelEndings.
+	// [ListResult.Endings].
 	Endings bool
 }
 
@@ -192,9 +187,6 @@ type ListResult struct {
 	From, Next, End int64
 	UnknownErrors   int // how many others [MessageFilter.MightMatch]
 	Corrupt         int // open messages that cannot be read; 0 unless [ListQuery.Complete]
-	// Deleted has the offsets of the matching messages whose deletion is recorded in [From, Next).
-	// They may be below From. Only the deletion of an idempotent message is recorded.
-	Deleted []int64
 	// Vacant has the offsets in [From, Next) that never had a message of their own, but a duplicate
 	// or a deletion record. At any other that is not listed, a message has been removed.
 	Vacant []int64
@@ -216,7 +208,7 @@ const (
 	// VerbRedrive only leases the message at its partition. The node that was asked does the rest.
 	VerbRedrive Verb = "redrive"
 	// VerbDoubt records that a message may be acked although its job has not run. It needs only the
-	// partition and the offset of a name, and metastore.LevelEndings. It is not part of the API.
+	// partition and the offset of a name. It is not part of the API.
 	VerbDoubt Verb = "doubt"
 )
 

@@ -62,9 +62,6 @@ func (s *Scheduler) tryManually(q Request, guards []metastore.Guard) (at time.Ti
 	if e.cron, err = cron.Parse(t.Schedule, t.TimeZone); err != nil {
 		return at, fmt.Errorf("%w: on this node, the schedule or its zone %v", ErrRefused, err)
 	}
-	if err := state.Knows(metastore.LevelOverlap); err != nil {
-		return at, err
-	}
 
 	basis, nowMs := state.Runs(t.Name), s.env.Wall().UnixMilli()
 	claim := metastore.Claim{Incarnation: t.ID, SentMs: nowMs, IsManual: true}

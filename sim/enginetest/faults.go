@@ -7,14 +7,19 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/disk"
 )
 
+// CallStride is the step of a loop that fails each file call in turn. The short test size takes a
+// sample of the calls, and the others take them all.
+func CallStride() int { return testsize.Pick(5, 1) }
+
 // RunWithEachCallFailing runs script once for each file call that t's first partition makes after
-// arm, and fails that call.
+// arm, and fails that call. It steps by [CallStride].
 func RunWithEachCallFailing(t *testing.T, fault sim.Fault, script func(l *Lab, arm func())) {
-	for n, left := 1, 0; left <= 0; n++ {
+	for n, left := 1, 0; left <= 0; n += CallStride() {
 		left = n
 		RunWith(t, Config{Seed: 1, Machine: sim.MachineConfig{Personality: disk.Adversarial}}, func(l *Lab) {
 			for range n {

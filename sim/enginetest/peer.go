@@ -142,7 +142,7 @@ func (n *Peer) step(e *engine.Core, step int) {
 	}
 	if errors.Is(err, routing.ErrReplicaDamaged) {
 		n.NeedsFill = true
-	} else if !errors.Is(err, routing.ErrNotReady) {
+	} else if err != nil && !errors.Is(err, routing.ErrNotReady) {
 		require.NoError(n.T, err)
 	}
 }

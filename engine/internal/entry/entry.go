@@ -49,8 +49,7 @@ const (
 	AskReadable  // for the first run that the files have, of the id records from offset on
 	ReplyLost    // follows that run if the source cannot read one of those records either
 
-	// Endings changes a partition, like the first kinds. Its body is an ending.Set, and it needs
-	// metastore.LevelEndings.
+	// Endings changes a partition, like the first kinds. Its body is an ending.Set.
 	Endings
 	LastKind = Endings
 )

@@ -17,6 +17,7 @@ import (
 	"narad/engine/ledger"
 	"narad/engine/private"
 	"narad/internal/metastore"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/enginetest"
@@ -208,6 +209,7 @@ func TestTombstonesDropIDsAfterTheWindow(t *testing.T) {
 
 // RCL-05: a follower keeps the IDs until it has applied the repeats within their window.
 func TestLaggingReplicaKeepsIDs(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates minutes of three nodes
 	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
 		c.CreateTopic(engine.TopicSpec{Name: "t", DeleteAcked: true, DedupWindow: time.Minute})
 		leader, lagging := c.Leader, c.Nodes[1]

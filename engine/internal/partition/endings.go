@@ -26,10 +26,8 @@ import (
 // A corrupt record is skipped under the lease table's lock, so its doubt is saved right afterwards.
 // An expired message needs no doubt, because its record is gone.
 //
-// No partition records anything while a member is below metastore.LevelEndings, which might take it
-// over. So a topic from before that level starts with [ending.Untold], as does a partition whose
-// file is damaged. It replaces that with a baseline, in which all that is settled by then is
-// Unknown.
+// A topic from an earlier release starts with [ending.Untold], as does a partition whose file is
+// damaged. It replaces that with a baseline, in which all that is settled by then is Unknown.
 
 var errNoDoubt = fmt.Errorf("%w: the partition cannot record what becomes of its messages",
 	private.ErrUnavailable)
@@ -132,7 +130,8 @@ func withDoubts(s, doubts ending.Set) ending.Set {
 func isInconclusive(k ending.Kind) bool { return k == ending.Acked || k == ending.Deleting }
 
 // editEndings durably applies edit, which may be nil, together with the unsaved endings. It does
-// nothing below metastore.LevelEndings. The partition must be open, and none of its locks be held.
+// nothing before the partition may take its baseline. The partition must be open, and none of its
+// locks be held.
 func (p *Partition) editEndings(edit func(ending.Set) ending.Set) error {
 	q := p.queue
 	q.endings.editing.Lock()
@@ -185,7 +184,12 @@ func (p *Partition) editEndings(edit func(ending.Set) ending.Set) error {
 	return nil
 }
 
-func (sh *Shared) recordsEndings() bool { return sh.meta.State().Knows(metastore.LevelEndings) == nil }
+// recordsEndings reports whether a partition may take its baseline. While a member's record is
+// below metastore.OldestPeerLevel, a peer at that level redrives without a doubt, and its acks
+// would be taken for a worker's.
+func (sh *Shared) recordsEndings() bool {
+	return sh.meta.State().Knows(metastore.OldestPeerLevel) == nil
+}
 
 // doubt durably records that messages may be about to be settled without an ack.
 func (p *Partition) doubt(offsets []int64) error {
@@ -222,8 +226,8 @@ func (p *Partition) requestEndings() {
 	}).Request()
 }
 
-// startEndings takes the baseline of a topic from before metastore.LevelEndings as soon as that is
-// allowed, so that the very next ack is known as one. It requires p.queue.mu.
+// startEndings takes the baseline of a topic from an earlier release as soon as that is allowed, so
+// that the very next ack is known as one. It requires p.queue.mu.
 func (p *Partition) startEndings() {
 	if p.queue.endings.needsBaseline && p.shared.recordsEndings() {
 		p.queue.endings.needsBaseline = false

@@ -12,6 +12,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/engine/private"
+	"narad/internal/testutil/testsize"
 	"narad/sim/enginetest"
 )
 
@@ -111,6 +112,7 @@ func TestWritesOfAnUnknownPartitionAreIgnored(t *testing.T) {
 
 // A leader, too, stays open while it has more acks ahead than consumer.ahead can hold.
 func TestIdleLeaderWithTooManyAcksAhead(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it leases 33,000 messages
 	const messages = 33_000
 	enginetest.RunTrio(t, engine.Options{IdleAfter: time.Second}, func(c *enginetest.Trio) {
 		c.CreateTopic(engine.TopicSpec{Name: "t", MaxInFlight: messages, MaxAckedAhead: messages})

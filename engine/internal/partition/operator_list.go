@@ -71,7 +71,6 @@ type lister struct {
 	keys          map[ledger.Key]bool // of the records that were read from the mark on
 	unknownErrors int
 	corrupt       int
-	deleted       []int64
 	vacant        []int64
 	intact        time.Duration
 }
@@ -271,7 +270,7 @@ func (s *lister) readLog() (private.ListResult, error) {
 	size, read, deadline := 0, 0, e.Now().Add(maxListTime)
 	for c := range s.all {
 		isFull := len(page.Messages) == s.q.Limit || size >= private.PageBytes ||
-			len(s.deleted) > private.MaxDeleted-private.MaxNamed || len(s.vacant) == private.MaxNamed
+			len(s.vacant) == private.MaxNamed
 		if isFull || read == e.Limit(maxSearched) || (read > 0 && e.Now() > deadline) {
 			page.Next = c.offset
 			break
@@ -286,7 +285,7 @@ func (s *lister) readLog() (private.ListResult, error) {
 			size += m.Bytes()
 		}
 	}
-	page.UnknownErrors, page.Deleted, page.Vacant = s.unknownErrors, s.deleted, s.vacant
+	page.UnknownErrors, page.Vacant = s.unknownErrors, s.vacant
 	if s.q.Endings && s.q.Settled {
 		page.Intact = s.intact
 	}
@@ -308,9 +307,6 @@ func (s *lister) describe(c candidate) (m private.OpenMessage, matches bool, err
 		s.intact = min(s.intact, s.ageOf(rec.CommittedMs))
 	} else if _, removed := errors.AsType[*segment.FloorError](err); removed {
 		s.intact = min(s.intact, s.intactFrom(c.offset))
-	}
-	if s.q.Deletions && err == nil && rec.IsTombstone() {
-		return m, false, s.noteDeleted(rec.Fields.Deleted())
 	}
 	if found, err := isDeliverable(&rec, err); !found {
 		return m, false, err
@@ -377,20 +373,6 @@ func (s *lister) noteVacant(offset int64) {
 	if s.q.Vacancies {
 		s.vacant = append(s.vacant, offset)
 	}
-}
-
-// noteDeleted keeps those offsets of a deletion record whose messages match the filter.
-func (s *lister) noteDeleted(offsets []int64) error {
-	for _, offset := range offsets {
-		rec, found, err := viewDeliverable(s.log, offset)
-		if err != nil {
-			return err
-		}
-		if m := openMessageOf(&rec); found && s.q.Filter.Matches(&m) {
-			s.deleted = append(s.deleted, offset)
-		}
-	}
-	return nil
 }
 
 // predict returns the state that the intake would give a record at or above the mark. It fails to

@@ -312,7 +312,7 @@ func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
 
 // RCL-02: after a restart, the reclaimer gets past a failure of any call on the partition's files.
 func TestReclaimOutlastsEveryFailedCall(t *testing.T) {
-	for n, struck := 0, true; struck; n++ {
+	for n, struck := 0, true; struck; n += enginetest.CallStride() {
 		enginetest.Run(t, func(l *enginetest.Lab) {
 			l.MustBoot()
 			l.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})

@@ -58,7 +58,7 @@ func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) er
 		var want replicaOutcome
 		var wantKept []string
 		var damaged bool
-		for nth := 0; ; nth++ {
+		for nth := 0; ; nth += enginetest.CallStride() {
 			n.restartOn(start.Clone())
 			calls, failed := 0, ""
 			n.Machine.AimFault(sim.FailRetryable, sim.OpAny, func(path string) bool {

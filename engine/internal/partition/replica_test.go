@@ -322,6 +322,7 @@ func TestFollowerHasNothingToHandOverOrCount(t *testing.T) {
 
 // An idle leader that closed the partition would reopen it from files that lack the ack.
 func TestAckSurvivesALateProposal(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates ten clusters
 	pause := func(c *enginetest.Trio) { c.Leader.Engine.Env().Sleep(10 * time.Second) }
 	for name, obstruct := range map[string]func(c *enginetest.Trio){
 		"no tick": func(c *enginetest.Trio) { c.Leader.Jobs = append(c.Leader.Jobs, func() { pause(c) }) },
@@ -899,7 +900,7 @@ func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
 
 // The source reclaims, spills and takes messages between any two requests of the fill.
 func TestFillWhileTheSourceChanges(t *testing.T) {
-	testsize.Require(t, testsize.Medium) // it copies megabytes
+	testsize.Require(t, testsize.Long) // it copies megabytes
 	enginetest.RunTrio(t, engine.Options{SegmentBytes: 64 << 10, LedgerEntries: 1}, func(c *enginetest.Trio) {
 		c.CreateTopic(engine.TopicSpec{Name: "big", DeleteAcked: true})
 		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
@@ -995,7 +996,7 @@ func TestOldRecordsLeaveAFilledLedgerAlone(t *testing.T) {
 
 // A ledger can outgrow any message: in the log, in a replay of its chunks, and in a fill.
 func TestLongJournalIsReplicated(t *testing.T) {
-	testsize.Require(t, testsize.Medium) // it leases 300,000 messages
+	testsize.Require(t, testsize.Long) // it leases 300,000 messages
 	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
 		const messages = 300_000
 		c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true, MaxInFlight: engine.MaxCap, Visibility: time.Hour})
@@ -1936,6 +1937,7 @@ func TestDiscardedReplicaStartsOver(t *testing.T) {
 }
 
 func TestFailoverCutsNoDelayShort(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates minutes of three nodes
 	// The new leader finds the messages in the ledger, or only in the log.
 	for _, after := range []time.Duration{5 * time.Second, 0} {
 		enginetest.RunTrio(t, engine.Options{LedgerEntries: 1}, func(c *enginetest.Trio) {
@@ -1958,7 +1960,7 @@ func TestFailoverCutsNoDelayShort(t *testing.T) {
 // REP-06: the new leader's clock is ahead of the old one's, and further ahead of the third, or it is
 // behind. It has restarted or been filled since the last reading, and the old leader is gone.
 func TestFailoverMakesNoDelayLate(t *testing.T) {
-	testsize.Require(t, testsize.Medium) // it simulates a quarter of an hour of three nodes
+	testsize.Require(t, testsize.Long) // it simulates a quarter of an hour of three nodes
 	for i, leaders := range [][2]int{{1, 2}, {2, 0}, {1, 2}} {
 		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
 			c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
@@ -1986,7 +1988,7 @@ func TestFailoverMakesNoDelayLate(t *testing.T) {
 // REP-06: behind a backlog only the commit time tells when a delay began. It is never cut short,
 // and late by no more than the clocks have differed.
 func TestDelayBehindABacklogSurvivesAFailover(t *testing.T) {
-	testsize.Require(t, testsize.Medium) // it simulates half an hour of three nodes
+	testsize.Require(t, testsize.Long) // it simulates half an hour of three nodes
 	const delay, backlog = 10 * time.Minute, 5000
 	for _, leaders := range [][2]int{{0, 2}, {1, 2}, {2, 0}} {
 		enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
@@ -2028,6 +2030,7 @@ func TestInheritedDelayRunsWithoutAConsumer(t *testing.T) {
 
 // Time passes for a partition that is closed while idle, whichever clock its journal was written by.
 func TestDelayEndsOnAnIdleLeader(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates minutes of three nodes
 	for _, leaders := range [][2]int{{2, 2}, {0, 2}, {2, 0}} {
 		enginetest.RunTrio(t, engine.Options{IdleAfter: time.Second}, func(c *enginetest.Trio) {
 			c.CreateTopic(engine.TopicSpec{Name: "t", Tracked: true})
@@ -2266,6 +2269,7 @@ func TestCopyIsStoredOnlyIfKnownToBeNew(t *testing.T) {
 
 // RTY-09: while one group fails, the retries of a forward or a redrive copy nothing to the others.
 func TestPartlyStoredBatchIsPassedOnOnce(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates minutes of three nodes
 	enginetest.RunTrio(t, engine.Options{}, func(c *enginetest.Trio) {
 		n := c.Leader
 		for _, name := range []string{"dead", "to"} {

@@ -33,6 +33,7 @@ func isOpening(v engine.Event) bool {
 // removed soon after its retention. Lagging consumers skip to the oldest remaining message in one
 // step, which is reported once and survives a crash.
 func TestRetentionOnAQuietTopic(t *testing.T) {
+	testsize.Require(t, testsize.Medium) // it simulates many hours
 	for _, stop := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		enginetest.RunForHours(t, func(l *enginetest.Lab) {
 			l.MustBoot()

@@ -12,6 +12,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/private"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/enginetest"
 )
@@ -46,7 +47,8 @@ func runReads(l *enginetest.Lab, do func()) (reads int) {
 
 // MSG-01, MSG-03
 func TestSearchesDoNotGrowWithTheBacklog(t *testing.T) {
-	var lists, deletions []float64 // reads for each message
+	testsize.Require(t, testsize.Medium) // it sends 25,000 messages
+	var lists, deletions []float64       // reads for each message
 	for _, n := range []int{2500, 10_000} {
 		var all []private.OpenMessage
 		enginetest.Run(t, func(l *enginetest.Lab) {

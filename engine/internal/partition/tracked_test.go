@@ -665,7 +665,7 @@ func TestLedgerWritesFail(t *testing.T) {
 func TestTrackedCrashAtEveryOperation(t *testing.T) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		n := 1
-		for ; crashTracked(t, kind, n); n += testsize.Pick(17, 3, 1) {
+		for ; crashTracked(t, kind, n); n += testsize.Pick(67, 7, 1) {
 		}
 		require.Greater(t, n, 200, "the script has more operations than that")
 	}

@@ -112,7 +112,6 @@ NONE < sim/point, sim/internal/spell # they hold only names
 env, sim/disk, sim/point, sim/internal/spell < sim # the kernel knows no engine, so it cannot favour one
 sim < sim/shrink # the kernel's tools know no engine
 sim/shrink < sim/storetest # other people's tests import it, and must not build an engine
-engine, sim < sim/enginetest # only tests import it, and it stands in for the cluster
 internal/metastore, sim < sim/quorum # the Raft model knows no engine
 cluster/node, sim/quorum < sim/simcluster # a test cluster includes no checker
 internal/textfile < sim/history # it judges any deployment, so it knows neither the engine nor the simulator
@@ -150,6 +149,7 @@ NONE < server/sqs/clienttest # it has only tests, which treat the server as a bl
 NONE < server/compattest # it has only tests
 NONE < deploy/test # it has only tests, which treat the server as a black box
 internal/invariant < internal/testutil/testsize # only tests import it
+engine, sim, internal/testutil/testsize < sim/enginetest # only tests import it, and it stands in for the cluster
 internal/frames < internal/testutil/testframes # only tests import it
 NONE < internal/testutil/docgen # only tests import it
 NONE < docs/site # it reads only pages
