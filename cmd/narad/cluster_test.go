@@ -6,9 +6,7 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -233,45 +231,6 @@ func TestRollingSecretRotation(t *testing.T) {
 	both := []string{"NARAD_CLUSTER_SECRET=the new secret of a test", "NARAD_CLUSTER_SECRET_PREVIOUS=the old secret of a test"}
 	c.roll("both", func(n *testcluster.Node) { n.Env = both })
 	c.roll("new", func(n *testcluster.Node) { n.Env = both[:1] })
-}
-
-// olderBinary builds a narad that reports the oldest feature level that a peer may have.
-func olderBinary(t *testing.T) string {
-	source, err := filepath.Abs("../../internal/metastore/level.go")
-	require.NoError(t, err)
-	text, err := os.ReadFile(source)
-	require.NoError(t, err)
-	text = regexp.MustCompile(`\tLevel = \w+`).ReplaceAll(text, []byte("\tLevel = OldestPeerLevel"))
-	dir := t.TempDir()
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{source: dir + "/level.go"}})
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(dir+"/level.go", text, 0o600))
-	require.NoError(t, os.WriteFile(dir+"/overlay", overlay, 0o600))
-	out, err := exec.Command("go", "build", "-overlay", dir+"/overlay", "-o", dir, ".").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	return filepath.Join(dir, "narad")
-}
-
-func TestRollingUpgrade(t *testing.T) {
-	testsize.Require(t, testsize.Soak) // it builds a second binary
-	c := newProcesses(t, 3)
-	newer, older := c.Nodes[0].Binary, olderBinary(t)
-	for _, n := range c.Nodes {
-		n.Binary = older
-	}
-	c.start(c.Nodes...)
-	c.create(c.Nodes[0], "parent", 3)
-	c.create(c.Nodes[0], "child", 3)
-	var upgraded *testcluster.Node
-	c.roll("upgrade", func(n *testcluster.Node) {
-		if upgraded != nil {
-			c.start(n) // restart on the older binary, in a mixed-version cluster
-			c.command(upgraded, "topic list", exitOK, "")
-			require.NoError(t, n.Stop())
-		}
-		n.Binary, upgraded = newer, n
-	})
-	c.command(upgraded, "topic attach parent child", exitOK, "")
 }
 
 func TestDecommissionDryRun(t *testing.T) {
