@@ -19,6 +19,7 @@ import (
 	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim/simcluster"
 )
@@ -123,6 +124,7 @@ func (c aged) mended() (all []event.ReplicaMended) {
 
 // REP-02: no node has an intact share of the group, but nothing is lost on all of them.
 func TestDamagedCopiesRepairEachOther(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for name, damage := range map[string]func(aged){
 		"records of one partition": func(c aged) {
 			for i := range c.Members {
@@ -215,6 +217,7 @@ func TestMendStopsNoOtherReplica(t *testing.T) {
 
 // A recovery gives up only what no copy has, and the group's other partition loses nothing.
 func TestRecoveryWithoutAnIntactCopy(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for name, s := range map[string]struct {
 		damage  func(c aged, member int)
 		want    []string

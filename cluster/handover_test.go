@@ -15,6 +15,7 @@ import (
 	"narad/engine"
 	"narad/engine/private"
 	"narad/inflight"
+	"narad/internal/testutil/testsize"
 	"narad/sim/simcluster"
 )
 
@@ -76,6 +77,7 @@ func restartOwner(c *simcluster.Cluster, partition int32) {
 
 // REP-04: the old owner refuses from the moment that it seals the partition.
 func TestHandoverRefusesNoAck(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for name, call := range leaseCalls {
 		for _, partition := range []int32{1, 2} { // one of these owners is the successor
 			t.Run(fmt.Sprint(name, " at the owner of ", partition), func(t *testing.T) {

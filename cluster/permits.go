@@ -121,7 +121,7 @@ func (m *leaseReport) Fields(c *wire.Codec) {
 	wire.Int(c, &m.Want)
 	wire.Int(c, &m.Weight)
 	wire.Int(c, &m.Waited)
-	// A grantor at metastore.OldestPeerLevel sends a patience only if this flag asks for one.
+	// No grantor reads this flag, but a holder at metastore.OldestPeerLevel sends it.
 	if patient := true; c.More(patient) {
 		wire.Bool(c, &patient)
 	}

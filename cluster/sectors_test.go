@@ -11,12 +11,14 @@ import (
 	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/statefile"
+	"narad/internal/testutil/testsize"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
 
 // One bad sector costs a replica nothing and needs no operator, whichever file it is in.
 func TestBadSectorHealsInAnyFile(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	const slowAppends = statefile.IngressDir + "/" + statefile.SlowAppendsName
 	for _, file := range []string{
 		statefile.CleanMarkName, statefile.ScrubName, age.MarkName, slowAppends,

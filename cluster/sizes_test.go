@@ -9,6 +9,7 @@ import (
 
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/internal/testutil/testsize"
 	"narad/sim/simcluster"
 )
 
@@ -67,6 +68,7 @@ func floodFor(c *simcluster.Cluster, d time.Duration, members ...*simcluster.Mem
 
 // LIM-09, LIM-10
 func TestFloodStaysWithinItsTopic(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for _, replicas := range []int{1, 3} {
 		t.Run(fmt.Sprint(replicas, " copies"), func(t *testing.T) {
 			simcluster.Run(t, smallVolumes, func(c *simcluster.Cluster) {

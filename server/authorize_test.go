@@ -68,7 +68,7 @@ func (strictRemote) Restricted() bool                                 { return t
 func (strictRemote) Close()                                           {}
 
 func (strictRemote) Prepare(q remote.Request) (func() (remote.Response, error), func()) {
-	r := remote.Response{Status: 400, Body: []byte(`{"error":"message 0: no"}`)}
+	r := remote.Response{Status: 400, Body: []byte(`{"error":"no","message_index":0}`)}
 	switch {
 	case q.Password == "":
 		r.Status = 401

@@ -21,10 +21,11 @@ func (s *Server) backupRoutes() []route {
 	}
 }
 
-// about gives the node's time, and the feature level that all members have.
+// about gives the node's time, and the feature level that all members have. One whose record is
+// below the oldest supported level cannot return without an upgrade.
 func (s *Server) about(x *exchange) error {
 	level := metastore.Level
-	for level > 0 && s.state().Knows(level) != nil {
+	for level > metastore.OldestPeerLevel && s.state().Knows(level) != nil {
 		level--
 	}
 	return x.value(http.StatusOK, struct {

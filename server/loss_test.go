@@ -66,7 +66,7 @@ func TestDetachIgnoresTheOtherChildren(t *testing.T) {
 		sendTo(t, at, "POST ", `{"name":"now","parent":"t"}`, 201)
 		sendTo(t, at, "POST ", `{"name":"later","parent":"t","fanout_delay_ms":60000}`, 201)
 		at.Produce("t", 0, "m")
-		sendTo(t, at, "DELETE /t/children/now?keep_unacked=true", "", 204)
+		sendTo(t, at, "DELETE /t/children/now", "", 204)
 		sendTo(t, at, "DELETE /later", "", 204) // the messages that it lacks are its own
 	})
 }

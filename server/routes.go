@@ -61,8 +61,7 @@ func deleting(h handler) handler {
 			return err
 		}
 		for _, p := range q {
-			// The Go client and the CLI of the last release ask for the default with keep_unacked.
-			if p.name != "force" && p.name != "keep_unacked" {
+			if p.name != "force" {
 				return badf("unknown parameter %.64q; nothing was deleted", p.name)
 			}
 		}

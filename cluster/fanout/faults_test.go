@@ -19,6 +19,7 @@ import (
 	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -487,6 +488,7 @@ func TestFinalCursorsBelongToOneEpoch(t *testing.T) {
 // F2, F3: after a crash, each read or open fails in turn. The cursor resumes where it was
 // saved, and must then resend a record, copy a repeat of an old one, and skip nothing.
 func TestReadsFailAtEachStepOfACopy(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for step, reached := 1, true; reached; step++ {
 		report(t, singleNode, func(f *rig) {
 			m := f.at.Machine

@@ -190,10 +190,7 @@ func (s *localSink) fieldsOfCopy(b Batch, offset base.Offset, f segment.Fields) 
 func (s *localSink) sendBucket(k *bucket) {
 	for len(k.records) > 0 {
 		n := recordsPerCall(k.records, s.fanout.env.Limit(copyBytes))
-		m := &wire.Copy{To: s.target(k.partition), Records: k.records[:n]}
-		if s.fanout.store.State().Knows(metastore.LevelCopyToIncarnation) == nil {
-			m.ChildID = s.childID
-		}
+		m := &wire.Copy{To: s.target(k.partition), Records: k.records[:n], ChildID: s.childID}
 		_, k.err = s.ask(m.To, wire.OpCopy, m, func() (wire.Copied, error) {
 			return s.fanout.inbox.store(m)
 		})

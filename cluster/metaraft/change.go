@@ -131,9 +131,6 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 	if err != nil {
 		return true, err
 	}
-	if err := next.CheckSupported(c); err != nil {
-		return true, err
-	}
 	p.after = now.Sequence()
 	p.entry, err = encode(p.after, p.author, c)
 	if err != nil {

@@ -73,7 +73,6 @@ func TestRefusedJoiners(t *testing.T) {
 		for why, tune := range map[string]func(int, *Config){
 			"another node with the name n1": func(_ int, cfg *Config) { cfg.NodeID = "n1" },
 			"another node with the name n0": func(_ int, cfg *Config) { cfg.NodeID = "n0" },
-			"older release":                 func(_ int, cfg *Config) { cfg.level = metastore.Level - 1 },
 			"stop all nodes, upgrade each":  func(_ int, cfg *Config) { cfg.level = metastore.OldestPeerLevel - 1 },
 		} {
 			c.tune = tune
@@ -83,6 +82,18 @@ func TestRefusedJoiners(t *testing.T) {
 			require.Equal(t, before, c.store(0).Servers())
 			c.wipe(3)
 		}
+	})
+}
+
+// Such a joiner is a supported peer, but the members may have made changes above its level.
+func TestJoinerBelowEveryMember(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		for i := range 3 {
+			c.mark(i, func(m *metastore.Member) { m.Level = metastore.Level + 1 })
+		}
+		c.start(3)
+		time.Sleep(time.Second)
+		require.ErrorContains(t, c.store(3).Ready(), "older release than every member")
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"narad/engine/topicdir"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/testutil/testsize"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -401,6 +402,7 @@ func ownerLosesItsLog(t *testing.T, records int) {
 // A bit flips in each file of the source in turn while it is away. That costs at most the message
 // that it hits, of which the operator is told, and does not keep the copy from being disposed of.
 func TestSourceReturnsWithAFlippedBit(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for _, promoted := range []bool{true, false} {
 		for place, more := 0, true; more; place++ {
 			run(t, 1, func(s *stage) {

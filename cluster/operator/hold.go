@@ -4,7 +4,6 @@ import (
 	"narad/cluster/transport/rpc"
 	"narad/cluster/transport/wire"
 	"narad/engine/private"
-	"narad/internal/metastore"
 )
 
 // Hold passes h to every member that responds within two seconds. They all need it: followers
@@ -13,7 +12,7 @@ func (o *Service) Hold(h private.Hold) {
 	o.engine.Hold(h)
 	asking := o.env.NewGroup()
 	for _, m := range o.state().Members() {
-		if m.ID == o.self || !m.Alive() || m.Level < metastore.LevelInstants || o.isAlone() {
+		if m.ID == o.self || !m.Alive() || o.isAlone() {
 			continue
 		}
 		call := rpc.Call{Peer: m.ID, Op: wire.OpHold, Body: &wire.Report{Value: &h}, Budget: reportWait}

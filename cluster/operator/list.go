@@ -13,7 +13,6 @@ import (
 	"narad/engine"
 	"narad/engine/dispatch"
 	"narad/engine/private"
-	"narad/internal/metastore"
 	"narad/internal/phrase"
 )
 
@@ -65,8 +64,7 @@ type MessagePage struct {
 	// ParentPartitions has the partition of the topic's parent for each source in the origins of
 	// its copies. Their sequence numbers are offsets there. It too needs [ListRequest.Complete].
 	ParentPartitions map[uint32]int32
-	// Vacant is [private.ListResult.Vacant] in a complete list of stored messages. It is empty
-	// while a member is below [metastore.LevelInstants].
+	// Vacant is [private.ListResult.Vacant] in a complete list of stored messages.
 	Vacant []int64
 }
 
@@ -127,7 +125,7 @@ func (o *Service) ListMessages(r ListRequest) (page MessagePage, err error) {
 	if r.Complete {
 		page.ParentPartitions = o.parentPartitions(r.Topic)
 	}
-	vacancies := r.Stored && r.Complete && o.state().Knows(metastore.LevelInstants) == nil
+	vacancies := r.Stored && r.Complete
 	failed := failedOwners{}
 	var spent, waited time.Duration
 	size := 0

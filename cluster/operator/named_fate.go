@@ -185,7 +185,7 @@ func (f *finder) unfinishedJob(chain []*sighting) Job {
 		return last.as(FateUnknown, "it was dead, and was then redriven, acked or deleted")
 	case last.id == "":
 		return last.as(FateUnknown, "it has died, and has no ID by which to follow it further")
-	case f.doubtful || f.start != nil || !f.hasEndings || chain[0].age > min(source.readBack(), source.intact()):
+	case f.doubtful || f.start != nil || chain[0].age > min(source.readBack(), source.intact()):
 		return last.as(FateUnknown, "it has died, but this search may have missed a redrive")
 	case source.intact() == always && !has(func(s *sighting) bool { return s.in == source }):
 		// The source has removed nothing, so the letter predates its purge, creation or restore.
@@ -201,8 +201,6 @@ func (f *finder) whyUntold(s *sighting) string {
 	switch {
 	case s.in.parts[s.name.Partition].failed:
 		return "its partition has stopped responding"
-	case !f.hasEndings:
-		return "it has left " + s.in.Name + "; how is recorded only once every node is upgraded"
 	case s.ending == ending.Removed:
 		return "it has been removed from " + s.in.Name + ", perhaps unfinished"
 	}
@@ -245,8 +243,6 @@ func (f *finder) describeSearch(cut time.Duration) phrase.Phrase {
 		text += " further, back to the oldest stored message."
 	case cut != always:
 		text += fmt.Sprintf(" for open jobs, and for others back to %s.", since(cut))
-	case !f.hasEndings:
-		text += " back to the oldest stored message."
 	case source.intact() != always:
 		text += " back to the oldest stored message. Some have been removed, by the retention or after " +
 			"their ack."

@@ -11,6 +11,7 @@ import (
 	"narad/cluster/operator"
 	"narad/engine"
 	"narad/engine/private"
+	"narad/internal/testutil/testsize"
 	"narad/sim/simcluster"
 )
 
@@ -62,6 +63,7 @@ func (s shop) expectEndedJobs() {
 
 // The lack of a dead letter does not mean that a job has finished. (MSG-10)
 func TestFateOutlivesTheDeadLetter(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	link := func(s shop, name string, deliveries int) {
 		_, err := s.AlterTopic("t", engine.TopicPatch{DeadLetterTopic: &name, MaxDeliveries: &deliveries})
 		require.NoError(s.t, err)
@@ -118,6 +120,7 @@ func TestFateNeedsNoGrantOnTheDeadLetters(t *testing.T) {
 }
 
 func TestFateOutlivesItsNode(t *testing.T) { // MSG-10
+	testsize.Require(t, testsize.Medium)
 	for _, copies := range []int{1, 3} {
 		simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
 			var dead engine.TopicSpec

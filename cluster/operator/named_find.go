@@ -126,10 +126,9 @@ type searchedPart struct {
 type finder struct {
 	*Service
 	FindRequest
-	began      env.Instant
-	failed     failedOwners
-	waited     time.Duration // for new owners
-	hasEndings bool          // every member is at metastore.LevelEndings
+	began  env.Instant
+	failed failedOwners
+	waited time.Duration // for new owners
 
 	topics    []*searchedTopic // the topic, and then its dead-letter topic
 	sightings []*sighting
@@ -205,7 +204,6 @@ func (f *finder) chooseTopics() error {
 	if err := f.member.CatchUp(); err != nil {
 		f.doubt("this node may not know the topic's latest settings", err)
 	}
-	f.hasEndings = f.state().Knows(metastore.LevelEndings) == nil
 	t, err := f.member.Topic(f.Topic)
 	switch {
 	case err != nil:
@@ -262,7 +260,6 @@ func (f *finder) skipPartition(topic string, partition int32, err error) {
 
 // ask queries a partition, and reports whether that has worked. After a failure it asks no more.
 func (f *finder) ask(p *searchedPart, q private.ListQuery) (_ private.ListResult, ok bool) {
-	q.Endings = q.Endings && f.hasEndings
 	for !p.failed {
 		page, err := f.listAt(p.at, f.failed, q)
 		switch {
@@ -446,7 +443,7 @@ func (f *finder) askStates(sightings []*sighting) {
 		switch page, ok := f.ask(s.in.parts[s.name.Partition], q); {
 		case len(page.Messages) > 0 && page.Messages[0].Name == s.name:
 			s.setOpen(&page.Messages[0])
-		case ok && f.hasEndings && len(page.Messages)+page.Corrupt == 0:
+		case ok && len(page.Messages)+page.Corrupt == 0:
 			s.ending = page.Endings.Of(offset)
 		}
 	}

@@ -187,9 +187,10 @@ func (m *listCall) Fields(c *wire.Codec) {
 	wire.String(c, &m.Filter.Error)
 	wire.Int(c, &m.Limit)
 	wire.Bool(c, &m.Whole)
-	// A flag is sent only if it or a later one is set, because an older peer may not know it.
+	// A flag is sent only if it or a later one is set, so that new ones can be appended.
+	var unused bool // keeps the place of a flag that no supported release sets
 	flags := []*bool{
-		&m.Complete, &m.Settled, &m.Deletions, &m.Origins, &m.Vacancies, &m.Endings, &m.Filter.Runs,
+		&m.Complete, &m.Settled, &unused, &m.Origins, &m.Vacancies, &m.Endings, &m.Filter.Runs,
 	}
 	for i, flag := range flags {
 		if c.More(slices.ContainsFunc(flags[i:], func(set *bool) bool { return *set })) {
@@ -207,13 +208,11 @@ func (m *listReply) Fields(c *wire.Codec) {
 	hasOrigin := func(m private.OpenMessage) bool { return !m.Origin.IsZero() }
 	withEndings := m.Endings != "" || m.Intact != 0
 	withOrigins := slices.ContainsFunc(m.Messages, hasOrigin) || len(m.Vacant) > 0 || withEndings
-	if c.More(m.Corrupt > 0 || len(m.Deleted) > 0 || withOrigins) {
+	if c.More(m.Corrupt > 0 || withOrigins) {
 		wire.Int(c, &m.Corrupt)
 	}
-	if c.More(len(m.Deleted) > 0 || withOrigins) {
-		wire.List(c, &m.Deleted, private.MaxDeleted, wire.Int)
-	}
 	if c.More(withOrigins) {
+		wire.List(c, new([]int64), 0, wire.Int) // keeps the place of the unused flag's answer
 		for i := range m.Messages {
 			wire.Int(c, &m.Messages[i].Origin.Log)
 			wire.Int(c, &m.Messages[i].Origin.Seq)

@@ -122,9 +122,7 @@ func (r *Response) rejectedMessage() (index int, ok bool) {
 	if json.Unmarshal(r.Body, &body) == nil && body.Index != nil {
 		return *body.Index, true
 	}
-	// The other cluster may still run the last release, which has the index only in its text.
-	_, err := fmt.Sscanf(r.errorText(), "message %d:", &index)
-	return index, err == nil
+	return 0, false
 }
 
 // failure classifies an unexpected response.

@@ -9,7 +9,7 @@ import (
 // M1: an administrator may skip a rejected record, so a 400 counts only if it names one.
 func TestBadRequestBlamesOnlyANamedRecord(t *testing.T) {
 	for body, want := range map[string]Class{
-		`{"error":"message 0: no"}`: RejectedRecord, `{"error":"no"}`: Unknown, "<html>": Edge,
+		`{"error":"no","message_index":0}`: RejectedRecord, `{"error":"no"}`: Unknown, "<html>": Edge,
 	} {
 		require.Equal(t, want, (&Response{Status: 400, Body: []byte(body)}).failure().Class, body)
 	}
@@ -19,7 +19,6 @@ func TestIndexOfARejectedMessage(t *testing.T) {
 	for body, want := range map[string]int{
 		`{"error":"no","message_index":0}`:            1,
 		`{"error":"message 2: no","message_index":6}`: 7,
-		`{"error":"message 2: no"}`:                   3, // from the last release
 		`{"error":"no"}`:                              0,
 	} {
 		require.Equal(t, want, (&Response{Status: 400, Body: []byte(body)}).failure().message, body)

@@ -55,6 +55,11 @@ func respond(status int, text string) remote.Response {
 	return remote.Response{Status: status, Body: fmt.Appendf(nil, `{"error":%q}`, text)}
 }
 
+// blame returns an error that names one message of a batch.
+func blame(status, index int) remote.Response {
+	return remote.Response{Status: status, Body: fmt.Appendf(nil, `{"error":"no","message_index":%d}`, index)}
+}
+
 func (o *other) serve(q remote.Request) remote.Response {
 	switch {
 	case q.Password != o.password:
@@ -74,7 +79,7 @@ func (o *other) serve(q remote.Request) remote.Response {
 	}
 	for i, m := range batch {
 		if strings.Contains(string(m.Payload), "poison") {
-			return respond(400, fmt.Sprintf("message %d: it fails the schema", i))
+			return blame(400, i)
 		}
 	}
 	if o.stored = append(o.stored, batch...); q.Zstd {

@@ -456,7 +456,7 @@ func TestRemoteNamesTheWrongRecord(t *testing.T) {
 		before := useOn(r.first).ChunkBytes
 		r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 			if strings.Contains(string(q.Body), `{"N":12}`) {
-				return respond(413, "message 5000: too large")
+				return blame(413, 5000)
 			}
 			return serve()
 		}
@@ -483,7 +483,7 @@ func (r *rig) onRecords(see func(remote.Request, func() remote.Response) remote.
 func TestSkipDropsNoRecordInAnOutage(t *testing.T) {
 	run(t, one, func(r *rig) {
 		r.attach(1)
-		response := respond(400, "message 0: no")
+		response := blame(400, 0)
 		r.onRecords(func(remote.Request, func() remote.Response) remote.Response { return response })
 		r.produce(1, 0)
 		r.awaitState(remote.RejectedRecord)
@@ -506,9 +506,9 @@ func TestRequestsAfterOneFailure(t *testing.T) {
 	}{
 		{remote.Response{}, remote.Unavailable, []int{10, 10}, 10, true},
 		{respond(503, "busy"), remote.Unavailable, []int{10, 10}, 10, false},
-		{respond(503, "message 2: busy"), remote.Unavailable, []int{10, 10}, 10, false},
+		{blame(503, 2), remote.Unavailable, []int{10, 10}, 10, false},
 		{respond(429, "busy"), remote.Throttled, []int{10, 0, 10}, 0, false},
-		{respond(400, "message 6: no"), remote.RejectedRecord, []int{10, 6, 4}, 0, false},
+		{blame(400, 6), remote.RejectedRecord, []int{10, 6, 4}, 0, false},
 		{respond(413, "too large"), remote.RecordTooLarge, []int{10, 5, 5}, 0, true},
 	} {
 		run(t, one, func(r *rig) {

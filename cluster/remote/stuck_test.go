@@ -27,7 +27,7 @@ func (r *rig) requireStalled(state remote.Class, stuck bool) {
 func TestStatusNamesStuckChildren(t *testing.T) {
 	for class, response := range map[remote.Class]remote.Response{
 		remote.TargetMissing: respond(404, "no"), remote.AuthFailed: {Status: 401},
-		remote.RejectedRecord: respond(400, "message 0: no"), remote.Unavailable: respond(503, "away"),
+		remote.RejectedRecord: blame(400, 0), remote.Unavailable: respond(503, "away"),
 		remote.Throttled: {Status: 429},
 	} {
 		for _, passesChecks := range []bool{false, true} {

@@ -50,7 +50,7 @@ func TestFanoutOnlyParentWaitsForTheTarget(t *testing.T) {
 		r.attach(1)
 
 		r.onRecords(func(remote.Request, func() remote.Response) remote.Response {
-			return respond(400, "message 0: no")
+			return blame(400, 0)
 		})
 		r.send(engine.Message{})
 		r.awaitState(remote.RejectedRecord)

@@ -70,9 +70,7 @@ func TestStoredExpressionsKeepTheirTimes(t *testing.T) {
 	} {
 		require.ErrorContains(t, Check(c.expression), c.reason, c.expression)
 		require.Equal(t, firstRuns(t, c.meaning), firstRuns(t, c.expression), c.expression)
-		require.False(t, HasLongStep(c.expression), c.expression)
 	}
-	require.True(t, HasLongStep("*/60 * * * *"))
 }
 
 func TestParseNamesTheFault(t *testing.T) {

@@ -154,11 +154,3 @@ func (b bounds) value(word string) (_ uint64, ok bool) {
 	}
 	return uint64(n), true
 }
-
-// HasLongStep reports whether an expression has a step that spans its range, such as */60. Nodes
-// below feature level 26 cannot read one.
-func HasLongStep(expression string) bool {
-	_, without := parse(expression, 0)
-	_, with := parse(expression, gocron.LenientSteps)
-	return without != nil && with == nil
-}

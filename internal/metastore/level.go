@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 )
 
 // Feature levels. A binary understands every change up to its level. An unknown change stops a
@@ -14,30 +13,15 @@ const (
 	OldestDataLevel = 17
 	// OldestPeerLevel is that of the last release, and the lowest that may run in one cluster with
 	// this binary. A member's record can be lower: it keeps the level of the member's last
-	// heartbeat.
-	OldestPeerLevel = 25
-
-	// LevelFanoutOnly has [Topic.FanoutOnly].
-	LevelFanoutOnly = 26
-	// LevelInstants has no changes. Its nodes take holds, report the vacant offsets of a list, and
-	// restore all that a backup has of a topic.
-	LevelInstants = LevelFanoutOnly
-	// LevelEndings has [Topic.RecordsEndings]. Its nodes record how messages have ended.
-	LevelEndings = LevelFanoutOnly
-	// LevelReadGrant has [ActionRead].
-	LevelReadGrant = LevelFanoutOnly
-	// LevelLongSteps has no changes. Its nodes run a schedule with a step such as */60.
-	LevelLongSteps = LevelFanoutOnly
-	// LevelDeclared has [Marks.Declared].
-	LevelDeclared = LevelFanoutOnly
-	// LevelOverlap has [Scheduling.Overlap], and the skips and manual runs in [Runs]. Its nodes
-	// list the open runs of a partition.
-	LevelOverlap = LevelFanoutOnly
-	// LevelCopyToIncarnation has no changes. Its nodes take a copy that names its child's ID.
-	LevelCopyToIncarnation = LevelFanoutOnly
-
+	// heartbeat, however long that member has been down.
+	OldestPeerLevel = 26
 	// Level is this binary's feature level.
-	Level = LevelFanoutOnly
+	Level = 26
+
+	// levelFanoutOnly has [Topic.FanoutOnly], [Marks.Declared] and [Scheduling.Overlap]. Every peer
+	// has them, but one of this level refuses to apply them while a member's record is below it. So
+	// must this binary, or their replicas would diverge.
+	levelFanoutOnly = 26
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.
@@ -60,30 +44,6 @@ func (s *State) Knows(level int) error {
 
 // level returns the member's feature level, or the oldest if it has reported none.
 func (m Member) level() int { return cmp.Or(m.Level, OldestDataLevel) }
-
-// CheckSupported rejects the change that has led to s if a peer at [OldestPeerLevel] might not
-// apply it. Such a peer refuses some topics while any member's record is below its own level, as
-// that of a node that has been down since an earlier upgrade is. The replicas would then diverge.
-// The check is not part of [State.Apply], which also replays old logs.
-func (s *State) CheckSupported(c Change) error {
-	if c.Topic != nil && s.entry(c.Topic.Name).needsOldestPeerLevel() ||
-		c.ParentLink != nil && s.entry(c.ParentLink.Parent).needsOldestPeerLevel() {
-		return s.Knows(OldestPeerLevel)
-	}
-	return nil
-}
-
-// needsOldestPeerLevel reports whether a topic, which may be nil, has an Expiry, a schedule, or a
-// child that it could not have if it expired messages.
-func (e *entry) needsOldestPeerLevel() bool {
-	if e == nil {
-		return false
-	}
-	expiring := e.Topic
-	expiring.Expiry = expiryOn
-	return e.Expiry != "" || e.Scheduling != Scheduling{} ||
-		slices.ContainsFunc(e.Children, func(l Link) bool { return l.fits(&expiring) != nil })
-}
 
 // CheckUpgradable rejects the data directory of a member that last ran below [OldestDataLevel].
 func (s *State) CheckUpgradable(member string) error {

@@ -179,7 +179,7 @@ func (s *State) checkFanoutOnly(e *entry) error {
 		return phrase.Errorf("%w: a child cannot have {fanout_only}, because it can have no children",
 			ErrLinkConflict)
 	}
-	return s.Knows(LevelFanoutOnly)
+	return s.Knows(levelFanoutOnly)
 }
 
 // checkLinks checks that parents and children in a loaded state refer to each other.

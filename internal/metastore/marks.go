@@ -2,10 +2,9 @@ package metastore
 
 // Marks say where a topic comes from. They are not settings.
 type Marks struct {
-	// Below [LevelFanoutOnly], a node records in Unconsumed and Spare how a topic has been used,
-	// and takes them as leave to remove open messages. This release never sets them, and no
-	// decision depends on them. It must still change them exactly as those nodes do: they apply the
-	// same log, and reject a purge whose record differs from theirs.
+	// Unconsumed and Spare are how releases below level 26 recorded the use of a topic. This one
+	// never sets them, and no decision depends on them. It must still change them exactly as those
+	// did, because it replays their logs, and rejects a purge whose record differs from its own.
 	Unconsumed bool `json:"unconsumed,omitempty"`
 	Spare      bool `json:"spare,omitempty"`
 

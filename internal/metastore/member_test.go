@@ -95,55 +95,33 @@ func TestNoChangeAboveMemberLevel(t *testing.T) {
 	require.NoError(t, h.try(move))
 }
 
-// A record below OldestPeerLevel holds up only what a peer at that level would refuse to apply.
-// Apply accepts all of it, as it must for a log from a release in between.
+// A peer at OldestPeerLevel refuses these changes while a member's record is below its own level,
+// as that of a node that has been down since an earlier upgrade is. All replicas must agree.
 func TestChangesWhileARecordIsOutdated(t *testing.T) {
-	create := func(name string, edit func(*Topic)) Change {
-		topic := linkableTopic(name)
-		topic.Retry, topic.RetentionMs = Retry{Tracked: true}.WithDefaults(), 2*DelayMarginMs
-		edit(&topic)
-		return Change{Op: opCreate, Topic: &topic}
-	}
-	child := func(delayMs int64) Change {
-		c := create("t", func(*Topic) {})
-		link := Link{Child: "t", Epoch: "0123456789abcdef", DelayMs: delayMs}
-		c.Op = opCreateChild
-		c.ParentLink = &ParentLink{Parent: "parent", ParentID: c.Topic.ID, Link: link}
-		return c
-	}
 	for name, test := range map[string]struct {
-		change Change
+		edit   func(*Topic)
 		isHeld bool
 	}{
-		"a limit":       {create("t", func(t *Topic) { t.Concurrency = 5 }), false},
-		"a short delay": {child(DelayMarginMs), false},
-		"a long delay":  {child(2 * DelayMarginMs), true},
-		"expire":        {create("t", func(t *Topic) { t.SetExpires(true) }), true},
-		"a schedule":    {create("t", func(t *Topic) { t.Schedule = "* * * * *" }), true},
+		"expire":      {func(t *Topic) { t.SetExpires(true) }, false},
+		"a schedule":  {func(t *Topic) { t.Schedule = "* * * * *" }, false},
+		"fanout-only": {func(t *Topic) { t.FanoutOnly = true }, true},
+		"declared":    {func(t *Topic) { t.Declared = NewLabels(map[string]string{"name": "0/"}) }, true},
+		"overlap": {func(t *Topic) {
+			t.Schedule, t.Overlap, t.DurableLeases = "* * * * *", OverlapSkip, true
+		}, true},
 	} {
-		for _, level := range []int{OldestDataLevel, OldestPeerLevel} {
+		for _, level := range []int{OldestDataLevel, OldestPeerLevel - 1, OldestPeerLevel} {
 			h := &history{&State{}, t}
-			h.put(Member{ID: "a", Volume: "1", Level: level})
-			require.NoError(t, h.try(create("parent", func(*Topic) {})))
-			require.NoError(t, h.try(test.change), name)
-			if err := h.CheckSupported(test.change); test.isHeld && level < OldestPeerLevel {
+			h.put(Member{ID: "a", Volume: "1", Level: Level})
+			h.put(Member{ID: "b", Volume: "1", Level: level, Dead: true})
+			topic := linkableTopic("t")
+			topic.Retry = Retry{Tracked: true}.WithDefaults()
+			test.edit(&topic)
+			if err := h.try(Change{Op: opCreate, Topic: &topic}); test.isHeld && level < OldestPeerLevel {
 				require.ErrorIs(t, err, ErrOlderMember, name)
 			} else {
 				require.NoError(t, err, name)
 			}
 		}
 	}
-}
-
-func TestReadGrantNeedsItsLevel(t *testing.T) {
-	h := &history{&State{}, t}
-	h.put(Member{ID: "a", Volume: "1", Level: LevelReadGrant - 1})
-	store := Scratch(h.State)
-	read := []Grant{{Action: ActionRead, Patterns: []string{"*"}}}
-	require.NoError(t, store.CreateUser(User{Name: "ann", PasswordHash: []byte("x")}))
-	require.ErrorIs(t, store.SetGrants("ann", read, 1), ErrOlderMember)
-	bob := User{Name: "bob", PasswordHash: []byte("x"), Grants: read}
-	require.ErrorIs(t, store.CreateUser(bob), ErrOlderMember)
-	h.put(Member{ID: "a", Volume: "1", Level: LevelReadGrant})
-	require.NoError(t, Scratch(h.State).CreateUser(bob))
 }

@@ -246,7 +246,7 @@ func (r proposer) AppendSchema(name string, id base.Incarnation, base int, docum
 func (r proposer) CreateUser(u User) error {
 	record := userRecord(u.clone())
 	record.AccessKeys, record.OldPasswordHash = nil, nil
-	c := Change{Op: opCreateUser, User: &record, Level: levelOf(u.Grants)}
+	c := Change{Op: opCreateUser, User: &record}
 	return annotate("create user", u.Name, r.propose(c.always))
 }
 

@@ -117,7 +117,7 @@ func (s *State) Downstream(name string) (names []string) {
 func (s *State) propagateRetry(name string, before *entry) error {
 	e := s.entry(name)
 	if e != nil && e.Declared != "" && (before == nil || before.Declared == "") {
-		if err := s.Knows(LevelDeclared); err != nil {
+		if err := s.Knows(levelFanoutOnly); err != nil {
 			return err
 		}
 	}

@@ -86,7 +86,7 @@ func (s *State) checkScheduling(e *entry) error {
 		return phrase.Errorf("%w topic: with {fanout_only}, a run is finished once the children have "+
 			"it, so {overlap} cannot be %s", ErrInvalid, OverlapSkip)
 	case e.Overlap != "":
-		return s.Knows(LevelOverlap)
+		return s.Knows(levelFanoutOnly)
 	}
 	return nil
 }

@@ -32,8 +32,8 @@ type Topic struct {
 	// FanoutOnly means that the topic has no consumers, and that a message is finished once every
 	// child has its copy. It needs a tracked topic.
 	FanoutOnly bool `json:"fanout_only,omitempty"`
-	// RecordsEndings is set if the topic was created at [LevelEndings] or later. Its partitions
-	// have then recorded how their messages ended from the start. It never changes.
+	// RecordsEndings is set if the topic's partitions have recorded how their messages ended from
+	// the start, which those of earlier releases did not. It never changes.
 	RecordsEndings bool `json:"records_endings,omitempty"`
 	Marks
 	// Replicas is [ReplicationFactor] for a replicated topic, and otherwise 0. It never changes.

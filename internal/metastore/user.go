@@ -12,7 +12,7 @@ import (
 const (
 	ActionProduce = "produce"
 	ActionConsume = "consume"
-	ActionRead    = "read" // needs LevelReadGrant
+	ActionRead    = "read"
 	ActionCreate  = "create"
 	ActionPurge   = "purge"
 	ActionAdmin   = "admin" // allows everything; takes no patterns
@@ -168,7 +168,7 @@ func ValidateGrants(grants []Grant) error {
 
 func setGrants(name string, grants []Grant, atMs int64) Change {
 	user := &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}
-	return Change{Op: opSetGrants, User: user, Level: levelOf(grants)}
+	return Change{Op: opSetGrants, User: user}
 }
 
 // AddGrants gives a user whatever it lacks of some grants, in one change, and returns the user as
@@ -207,14 +207,6 @@ func withGrants(grants, more []Grant) []Grant {
 		}
 	}
 	return grants
-}
-
-// levelOf returns the feature level that a change with some grants needs, or 0.
-func levelOf(grants []Grant) int {
-	if slices.ContainsFunc(grants, func(g Grant) bool { return g.Action == ActionRead }) {
-		return LevelReadGrant
-	}
-	return 0
 }
 
 func checkPattern(p string) error {

@@ -124,15 +124,9 @@ func (b *backup) saveTopics() error {
 	m := manifest{
 		Version: manifestVersion, BeganMs: b.began.UnixMilli(), InstantMs: b.instant.UnixMilli(),
 	}
-	var unreported []string
 	for _, t := range b.sorted() {
 		m.Topics = append(m.Topics, b.savedTopic(t))
-		if t.topic.DurableLeases && t.topic.Record == nil {
-			unreported = append(unreported, t.name)
-		}
 	}
-	m.noteLacking("any SQS attributes, such as DelaySeconds, that nodes of an older release keep for ",
-		unreported)
 	// The topics have been described one by one, so their links may never have existed together.
 	if name, err := m.checkLinks(); err != nil {
 		return b.failRound(name, "its links keep changing: "+err.Error())

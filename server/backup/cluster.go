@@ -26,6 +26,10 @@ const outagePoll = 500 * time.Millisecond
 // ErrInterrupted is returned by a call whose context has ended.
 var ErrInterrupted = errors.New("interrupted")
 
+// errUnsupported refuses nodes whose lists and descriptions could hide a missing message.
+var errUnsupported = errors.New("a node runs a release that is too old for this command: " +
+	"use the command of that release, or upgrade the nodes first")
+
 // Cluster is the cluster that one command works on. Its methods must not run concurrently.
 type Cluster struct {
 	// Client must make no retries of its own if it is to store messages; see [Target.Store].
@@ -38,9 +42,7 @@ type Cluster struct {
 	NewProgress func(inBytes bool) Progress
 
 	noting sync.Mutex
-	// Set by learn.
-	skew  time.Duration // how far the nodes' clocks are ahead of this machine's
-	level int           // the feature level that all nodes have, or 0 if they do not say
+	skew   time.Duration // how far the nodes' clocks are ahead of this machine's; set by learn
 }
 
 // Progress shows how far a step has got.
@@ -69,7 +71,7 @@ func (c *Cluster) note(format string, args ...any) {
 	}
 }
 
-// learn asks for the cluster's time and feature level.
+// learn asks for the cluster's time, and checks that its release is supported.
 func (c *Cluster) learn(ctx context.Context) error {
 	return c.retry(ctx, func() error {
 		var about struct {
@@ -78,8 +80,8 @@ func (c *Cluster) learn(ctx context.Context) error {
 		}
 		asked := time.Now()
 		err := c.get(ctx, "/v1/about", nil, &about)
-		if hasCode(err, "route_not_found") {
-			return nil
+		if hasCode(err, "route_not_found") || err == nil && about.Level < metastore.OldestPeerLevel {
+			return errUnsupported
 		} else if err != nil {
 			return err
 		}
@@ -87,7 +89,7 @@ func (c *Cluster) learn(ctx context.Context) error {
 		// the smallest is the most likely.
 		read := time.UnixMilli(about.NowMs)
 		lowest, highest := time.Until(read), read.Add(time.Millisecond).Sub(asked)
-		c.skew, c.level = min(max(lowest, 0), highest), about.Level
+		c.skew = min(max(lowest, 0), highest)
 		return nil
 	})
 }
@@ -98,9 +100,6 @@ func (c *Cluster) Skew() time.Duration { return c.skew }
 // now returns the nodes' time. Every time in a file is by their clocks, because the machines that
 // write and read it need not agree with them, or with each other.
 func (c *Cluster) now() time.Time { return time.Now().Add(c.skew) }
-
-// hasOlderNode reports whether a node is below [metastore.LevelInstants], as during an upgrade.
-func (c *Cluster) hasOlderNode() bool { return c.level < metastore.LevelInstants }
 
 func (c *Cluster) get(ctx context.Context, path string, query url.Values, into any) error {
 	return c.Client.Call(ctx, http.MethodGet, path, query, nil, into)

@@ -45,7 +45,6 @@ type partitionLog struct {
 	Oldest  int64  `json:"oldest_offset"`
 	End     int64  `json:"high_watermark"`
 	Lineage uint64 `json:"log_lineage"`
-	Owner   string `json:"owner_node"`
 	Spilled int64  `json:"parked_messages"`
 }
 
@@ -108,17 +107,13 @@ func (d *description) ends() marks {
 
 // hasSameLogs reports whether an offset still means the same message as it did before. A purge
 // starts the offsets again, and the loss of a partition's latest messages sets them back.
-func (c *Cluster) hasSameLogs(before, now *description) bool {
+func hasSameLogs(before, now *description) bool {
 	if now.ID != before.ID || len(now.logs) < len(before.logs) {
 		return false
 	}
 	for p, was := range before.logs {
 		is := now.logs[p]
-		isOther := is.Lineage != was.Lineage
-		if c.hasOlderNode() { // it does not tell a takeover from a move
-			isOther = now.Replicas <= 1 && is.Owner != was.Owner
-		}
-		if isOther || is.isAvailable() && is.End < was.End {
+		if is.Lineage != was.Lineage || is.isAvailable() && is.End < was.End {
 			return false
 		}
 	}

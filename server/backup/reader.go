@@ -120,7 +120,7 @@ func covers(f client.MessageFilter, partition int) bool {
 // as it is now.
 func (r *reader) checkSameLogs(ctx context.Context, d *description) (*description, error) {
 	now, err := r.describeOnce(ctx, d.Name)
-	if err == errGone || err == nil && !r.hasSameLogs(d, now) {
+	if err == errGone || err == nil && !hasSameLogs(d, now) {
 		return nil, errChanged
 	}
 	return now, err

@@ -30,10 +30,6 @@ func (r *restore) check(ctx context.Context) error {
 	if err := r.learn(ctx); err != nil {
 		return err
 	}
-	if r.hasOlderNode() {
-		return errors.New("a node runs an older release: upgrade it, or restore a backup of that " +
-			"release with its own command")
-	}
 	isContinued, err := r.checkEmpty(ctx)
 	if err != nil {
 		return err

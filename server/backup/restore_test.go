@@ -60,6 +60,7 @@ func (r *rig) empty() {
 }
 
 func TestRestoreThatIsInterruptedAnywhere(t *testing.T) { // MSG-09
+	testsize.Require(t, testsize.Medium)
 	dir, want := awkwardBackup(t)
 	for _, isDone := range []bool{false, true} {
 		t.Run(fmt.Sprint("done=", isDone), func(t *testing.T) {
@@ -83,6 +84,7 @@ func TestRestoreThatIsInterruptedAnywhere(t *testing.T) { // MSG-09
 }
 
 func TestRestoreIsAbandonedAnywhere(t *testing.T) { // MSG-09
+	testsize.Require(t, testsize.Medium)
 	dir, want := awkwardBackup(t)
 	r := newRig(t, "")
 	for at := 9; ; at += testsize.Pick(17, 3, 1, 1) {
@@ -135,6 +137,7 @@ func (r *rig) onFirstBatch(topic string, lose func(send func(body []byte), body 
 }
 
 func TestRestoreOfHalfABatch(t *testing.T) { // MSG-09
+	testsize.Require(t, testsize.Medium)
 	dir, want := awkwardBackup(t)
 	r := newRig(t, "")
 	r.onFirstBatch("plain", func(send func([]byte), body []byte) {
@@ -150,6 +153,7 @@ func TestRestoreOfHalfABatch(t *testing.T) { // MSG-09
 
 // The request arrives before each request of the next run in turn, and last after its end.
 func TestRestoreOfABatchThatArrivesLate(t *testing.T) { // MSG-09
+	testsize.Require(t, testsize.Medium)
 	dir, want := awkwardBackup(t)
 	r := newRig(t, "")
 	for at := 0; ; at += testsize.Pick(23, 5, 2, 1) {
@@ -225,8 +229,25 @@ func TestRestoreChecksTheNodesFirst(t *testing.T) { // MSG-09
 	refuses("node n1 needs about 2")
 	report("not_ready", "its disk is stalled")
 	refuses(client.ErrUnavailable.Error() + ": node n1 is not ready")
-	r.setIntercept(asOlderNode)
-	refuses("a node runs an older release")
+}
+
+func TestUnsupportedReleaseIsRefused(t *testing.T) {
+	r := newRig(t, "jobs: {}")
+	dir := r.backup()
+	refuses := func() {
+		t.Helper()
+		require.ErrorIs(t, errorOf(r.cluster().Backup(t.Context(), t.TempDir())), errUnsupported)
+		require.ErrorIs(t, errorOf(r.cluster().Restore(t.Context(), dir)), errUnsupported)
+	}
+	r.editResponses("/v1/about", func(about map[string]any) {
+		about["feature_level"] = metastore.OldestPeerLevel - 1
+	})
+	refuses()
+	r.setIntercept(func(_ http.ResponseWriter, req *http.Request) bool { // it lacks the route
+		req.URL.Path = strings.Replace(req.URL.Path, "/v1/about", "/v1/unknown", 1)
+		return false
+	})
+	refuses()
 }
 
 func TestRestoredTopicMayExceedItsSizeLimit(t *testing.T) { // MSG-09
@@ -254,6 +275,7 @@ func TestRestoredJobKeepsItsPartition(t *testing.T) { // MSG-09
 
 // The backups are made to look as if they were from before the last two yearly runs.
 func TestRestoredScheduleHasHadAnOutage(t *testing.T) { // MSG-09
+	testsize.Require(t, testsize.Medium)
 	year := func(ago int) time.Time { return time.Date(time.Now().UTC().Year()-ago, 1, 1, 0, 0, 0, 0, time.UTC) }
 	runOf := func(at time.Time) client.Outgoing {
 		text := at.Format(time.RFC3339)
@@ -310,7 +332,7 @@ func TestRestoredScheduleHasHadAnOutage(t *testing.T) { // MSG-09
 var notRestored = map[string]string{
 	"Topic.ID":           "it is a new incarnation",
 	"Topic.BackupMs":     "it names the latest backup",
-	"Topic.Unconsumed":   "only older nodes set it",
+	"Topic.Unconsumed":   "only earlier releases have set it",
 	"Topic.Spare":        "likewise",
 	"Topic.ScheduledAt":  "Runs.Start takes its place",
 	"Topic.RedriveTasks": "lacking: the tasks of StartMessageMoveTask",

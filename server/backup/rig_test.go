@@ -215,12 +215,3 @@ func passwordHash(t *testing.T, password string) string {
 	require.NoError(t, err)
 	return string(hash)
 }
-
-// asOlderNode responds as a node below feature level 26 does.
-func asOlderNode(w http.ResponseWriter, r *http.Request) bool {
-	if r.URL.Path == "/v1/about" || strings.HasPrefix(r.URL.Path, "/v1/holds/") {
-		r.URL.Path = "/v1/unknown"
-	}
-	r.URL.RawQuery = strings.ReplaceAll(r.URL.RawQuery, "open_from", "unknown")
-	return false
-}

@@ -81,13 +81,10 @@ func (s *snapshot) take(ctx context.Context) ([]*source, error) {
 			_ = t.file.close() // only after another error is one still open
 		}
 	}()
-	// The long first pass needs no hold. Without one, a further pass would be of no use.
-	if !s.hasOlderNode() {
-		if err := s.pass(ctx, false); err != nil {
-			return nil, err
-		}
-		defer s.hold(ctx)()
+	if err := s.pass(ctx, false); err != nil { // the long first pass needs no hold
+		return nil, err
 	}
+	defer s.hold(ctx)()
 
 	var deadline time.Time
 	for round := 1; ; round++ {
@@ -201,7 +198,7 @@ func (s *snapshot) update(ctx context.Context, t *source) error {
 		t.oldID = now.ID
 	}
 	t.topic, t.isGone, t.mayRemove = now, false, t.mayRemove || now.DeleteAcked
-	if was == nil || s.hasSameLogs(was, now) && was.FanoutOnly == now.FanoutOnly {
+	if was == nil || hasSameLogs(was, now) && was.FanoutOnly == now.FanoutOnly {
 		return nil
 	}
 	s.isDisturbed.Store(true)
@@ -447,9 +444,6 @@ func (s *snapshot) listOpen(
 		}
 		l := inPartition(d, p, s.filter)
 		l.Whole, l.OpenFrom = whole, from.at(p)
-		if l.OpenFrom > 0 && s.hasOlderNode() { // it also lists what has finished since the last pass
-			l.OpenFrom, l.StoredFrom = 0, new(l.OpenFrom)
-		}
 		if _, err := s.list(ctx, l, log.End, visit); err != nil {
 			return err
 		}
@@ -469,16 +463,13 @@ func (s *snapshot) writeStored(ctx context.Context, t *source, keep selector) er
 		}
 		return s.writeOpen(ctx, t, nil, keep)
 	}
-	return s.listStored(ctx, t.topic, from, t.mayRemove, s.writer(t, keep))
+	return s.listStored(ctx, t.topic, from, s.writer(t, keep))
 }
 
 // listStored visits all messages between some marks and d's ends. It fails the round if one has
-// been removed. mayRemove says that the topic has had DeleteAcked.
-func (s *snapshot) listStored(
-	ctx context.Context, d *description, from marks, mayRemove bool, visit visitor,
-) error {
-	var gaps []int // partitions
-	hasListed := false
+// been removed.
+func (s *snapshot) listStored(ctx context.Context, d *description, from marks, visit visitor) error {
+	hasListed, hasGap := false, false
 	for p, log := range d.logs {
 		if from.at(p) >= log.End {
 			continue
@@ -489,30 +480,17 @@ func (s *snapshot) listStored(
 		if err != nil {
 			return err
 		}
-		if found < log.End-from.at(p) {
-			gaps = append(gaps, p)
-		}
+		hasGap = hasGap || found < log.End-from.at(p)
 	}
 	if !hasListed {
 		return nil
 	}
 
-	now, err := s.confirmLogs(ctx, d)
-	if err != nil {
+	if _, err := s.confirmLogs(ctx, d); err != nil || !hasGap {
 		return err
 	}
-	// An older node does not say which gaps are only duplicates.
-	isRemoval := func(p int) bool {
-		return !s.hasOlderNode() || mayRemove || now.DeleteAcked || from.at(p) < now.logs[p].Oldest
-	}
-	if !slices.ContainsFunc(gaps, isRemoval) {
-		return nil
-	}
-	cause := "it keeps removing finished messages before they are read, because "
-	if s.hasOlderNode() {
-		return s.failRound(d.Name, cause+"a node runs an older release; use the command of that release")
-	}
-	return s.failRound(d.Name, cause+"a disk is nearly full, or nodes keep failing")
+	return s.failRound(d.Name, "it keeps removing finished messages before they are read, "+
+		"because a disk is nearly full, or nodes keep failing")
 }
 
 // writer returns a visitor that adds whole messages to t's file.
@@ -531,7 +509,7 @@ func (s *snapshot) writer(t *source, keep selector) visitor {
 
 func (s *snapshot) encode(m *client.OpenMessage, listedAt time.Time) ([]byte, error) {
 	line := messagefile.OpenLine(m, listedAt)
-	if s.isBackup { // an import has no use for it, and that of an earlier release would refuse it
+	if s.isBackup { // an import has no use for it
 		line.Dedup = m.Dedup
 	}
 	return line.Encode()

@@ -212,7 +212,7 @@ func (s *snapshot) writePending(ctx context.Context, t *source) error {
 		return isPending && selectsPending(s.filter, &m.Message)
 	})
 	delay := time.Duration(t.topic.FanoutDelayMs) * time.Millisecond
-	err := s.listStored(ctx, parent, from, parent.DeleteAcked,
+	err := s.listStored(ctx, parent, from,
 		func(m *client.OpenMessage, listedAt time.Time) error {
 			// The message's own delay begins when that of the link ends.
 			m.State, m.DueIn = client.StateDelayed, delay+m.Delay-m.Age

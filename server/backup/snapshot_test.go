@@ -49,6 +49,7 @@ func requireOnlyTheJob(t *testing.T, dir string, at ...int) {
 
 // The job leaves z, which is listed last, before each of the requests in turn.
 func TestJobThatMovesIsSaved(t *testing.T) { // MSG-12
+	testsize.Require(t, testsize.Medium)
 	purge := func(r *rig, topic string) {
 		_, err := r.api.PurgeTopic(r.t.Context(), topic, client.PurgeOptions{})
 		require.NoError(r.t, err)
@@ -255,8 +256,7 @@ func TestRoundSurvivesTheRemovalOfAMessage(t *testing.T) { // MSG-12
 		node      func(http.ResponseWriter, *http.Request) bool
 		isHolding bool
 	}{
-		"held":       {func(http.ResponseWriter, *http.Request) bool { return false }, true},
-		"older node": {asOlderNode, false},
+		"held": {func(http.ResponseWriter, *http.Request) bool { return false }, true},
 		"hold is lost": {func(_ http.ResponseWriter, req *http.Request) bool {
 			return req.Method == http.MethodPut
 		}, false},
@@ -347,6 +347,7 @@ func (r *rig) editResponses(path string, edit func(body map[string]any)) {
 
 // A takeover may give new messages the offsets of those that have been listed.
 func TestTopicIsListedAgainAfterATakeover(t *testing.T) { // MSG-12
+	testsize.Require(t, testsize.Medium)
 	r := newRig(t, "jobs: {partitions: 1}")
 	for at := 1; ; at++ {
 		r.produce("jobs", "finished", "job")

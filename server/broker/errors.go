@@ -93,8 +93,6 @@ func Classify(err error) Error {
 	if deleted, ok := errors.AsType[private.DeletedError](err); ok {
 		e.Text, e.Fields = deleted.Error(), map[string]any{"next_offset": deleted.Next}
 	}
-	// The text begins with the index too. It must go on doing so while a remote child of the last
-	// release may send here, because that reads it.
 	if rejected, ok := errors.AsType[*engine.BatchError](err); ok {
 		fields := map[string]any{"message_index": rejected.Index}
 		maps.Copy(fields, e.Fields)

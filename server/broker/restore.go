@@ -79,7 +79,7 @@ func (c *Call) admitRestoring(topic string) error {
 		case s.Topics() > 0:
 			return errNotEmpty
 		}
-		return s.Knows(metastore.LevelInstants)
+		return nil
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 
 	"narad/cluster/operator"
 	"narad/engine"
-	"narad/internal/cron"
 	"narad/internal/metastore"
 	"narad/server/broker/auth"
 	"narad/server/broker/schema"
@@ -22,11 +21,6 @@ func (c *Call) checkNewSchedule(topic string, s metastore.Scheduling, doc json.R
 	}
 	if err := c.Require(auth.Produce, topic, ""); err != nil {
 		return err
-	}
-	if cron.HasLongStep(s.Schedule) { // an older leader would never run it
-		if err := c.b.state().Knows(metastore.LevelLongSteps); err != nil {
-			return err
-		}
 	}
 	return c.checkSchedulePayload(topic, s, doc)
 }

@@ -164,10 +164,6 @@ func (n *daemon) run(ctx context.Context) (err error) {
 		return nil
 	})
 	others.Go(func() error {
-		n.broker.ClearMarks()
-		return nil
-	})
-	others.Go(func() error {
 		if err := n.keepDeclaring(ctx); err != nil {
 			fail(err)
 		}

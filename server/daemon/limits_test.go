@@ -15,10 +15,12 @@ import (
 
 	"narad/client"
 	"narad/cluster/health"
+	"narad/internal/testutil/testsize"
 	"narad/server/config"
 )
 
 func TestLimitsAreNamedWithTheirRemedies(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	c, err := config.Load(config.Sources{Hostname: "n1", Mode: map[string]string{
 		"http.addr": "127.0.0.1:0", "storage.data_dir": t.TempDir(), "security.enabled": "false",
 		"http.max_batch_body_bytes_in_flight": "1048576",

@@ -114,7 +114,7 @@ func needsFair(spec engine.TopicSpec) bool {
 
 // recordEdit returns what brings t's record up to date, or nil if nothing need or can be stored.
 func (d *declaration) recordEdit(c *broker.Call, t *metastore.Topic) *engine.MapEdit {
-	if c.Store().State().Knows(metastore.LevelDeclared) != nil {
+	if c.Store().State().Knows(metastore.OldestPeerLevel) != nil { // the metastore would refuse it
 		return nil
 	}
 	edit := &engine.MapEdit{Set: map[string]string{}}

@@ -190,7 +190,7 @@ func TestDefaultsDeleteNoMessages(t *testing.T) {
 
 func TestNothingIsRecordedForAnOlderMember(t *testing.T) {
 	state := metastore.Scratch(&metastore.State{})
-	older := metastore.Member{ID: "old", Volume: "1", Level: metastore.LevelDeclared - 1}
+	older := metastore.Member{ID: "old", Volume: "1", Level: metastore.OldestPeerLevel - 1}
 	require.NoError(t, state.Propose(func(*metastore.State) (metastore.Change, error) {
 		return metastore.PutMember(older), nil
 	}))

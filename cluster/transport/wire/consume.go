@@ -111,8 +111,7 @@ type Replay struct {
 	Topic     string
 	Partition int32
 	Offset    base.Offset
-	// WantsNext is always set, and is read only by an owner at metastore.OldestPeerLevel. Without
-	// it, that one responds to a deleted message with [Gone] instead of [Replayed.Next].
+	// WantsNext is read by no owner, but a peer at metastore.OldestPeerLevel sends it.
 	WantsNext bool
 }
 

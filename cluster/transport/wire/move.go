@@ -49,7 +49,7 @@ type Manifest struct {
 	PresentMs int64   // the commit time that corresponds to age 0
 	Sealed    bool    // the partition no longer changes
 	Ledger    []byte  // of a tracked partition: a journal that holds one checkpoint
-	Endings   []byte  // the file of that name, if one is needed; see metastore.LevelEndings
+	Endings   []byte  // the file of that name, if one is needed
 }
 
 // Fields implements [Message].

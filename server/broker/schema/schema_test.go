@@ -7,6 +7,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testutil/testsize"
 )
 
 func mustCompile(t testing.TB, document string) *Schema {
@@ -209,6 +211,7 @@ func TestReport(t *testing.T) {
 
 // Validating a message with errors everywhere uses little memory.
 func TestReportMemory(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	branches := strings.TrimSuffix(strings.Repeat(`{"type":"string"},`, 300), ",")
 	s := mustCompile(t, `{"additionalProperties":{"$ref":"#"},"items":{"$ref":"#"},"anyOf":[`+branches+`]}`)
 	message := []byte(`[` + strings.TrimSuffix(strings.Repeat(`[0,0,0,0,0,0,0,0,0],`, 5000), ",") + `]`)
