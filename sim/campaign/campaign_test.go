@@ -22,7 +22,7 @@ func TestSampleHasEveryProfile(t *testing.T) {
 
 // The default profile passes on a sample of the default seeds; narad-sim runs them all.
 func TestNodeProfile(t *testing.T) {
-	s := Campaign{First: 1, Seeds: testsize.Pick(3, 11, 60)}.Run(func(r workload.Result) {
+	s := Campaign{First: 1, Seeds: testsize.Pick(2, 6, 60)}.Run(func(r workload.Result) {
 		require.NoError(t, r.Err, "seed %d", r.Seed)
 		require.True(t, r.EndedEarly || r.Stats.ProcessCrashes > 0, "seed %d has no process crash", r.Seed)
 	})

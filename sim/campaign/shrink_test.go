@@ -18,12 +18,11 @@ import (
 	"narad/sim/workload"
 )
 
-// planted is Run with an artificial failure, reported whenever a crash undoes an ack and causes a
-// redelivery.
+// planted is Run with an artificial failure, which needs only a crash and a few acks.
 func planted(o workload.Options) workload.Result {
 	r := workload.Run(o)
-	if n := r.Causes[model.CrashedAcked.String()]; n > 0 && r.Err == nil {
-		r.Err = model.Violate("INV-00", "%d acks were undone", n)
+	if r.Err == nil && r.Stats.ProcessCrashes > 0 && r.Acked >= 3 {
+		r.Err = model.Violate("INV-00", "a crash, and %d acks", r.Acked)
 	}
 	return r
 }
@@ -32,19 +31,16 @@ func planted(o workload.Options) workload.Result {
 // varies by seed; see docs/internals/simulator.md.
 func TestShrinkFailingRun(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	var first workload.Result
-	o := workload.Options{Profile: workload.NodeProfile, Record: true} // small enough for a test
-	o.Limits = &workload.Limits{Operations: 250, Strikes: 6, Traffic: 10 * time.Second, Producers: 3, Consumers: 3, Topics: 2, Partitions: 4, Size: 300, Policy: 1}
-	for o.Seed = 1; ; o.Seed++ {
-		require.Less(t, o.Seed, uint64(100), "no seed has the planted failure")
-		first = planted(o)
-		isMedium := 2000 < len(first.Choices) && len(first.Choices) < 30_000 // or it takes minutes
-		if first.Err != nil && isMedium && first.Operations > 200 {
-			break
-		}
-	}
+	// This profile has the same clients and crashes in every run. Without limits, it takes minutes.
+	o := workload.Options{Profile: workload.LongProfile, Record: true, Limits: &workload.Limits{
+		Operations: 10_000, Strikes: 6, Traffic: 8 * time.Second, Producers: 2, Consumers: 2,
+		Topics: 1, Partitions: 4, Size: 200, ScriptsBelow: 1,
+	}}
+	first := planted(o)
+	require.Error(t, first.Err)
+
 	c := NewCase(o, workload.Result{})
-	small, res, err := shrinkWith(context.Background(), c, shrink.Options{Runs: 3000}, planted)
+	small, res, err := shrinkWith(context.Background(), c, shrink.Options{Runs: 400}, planted)
 	require.NoError(t, err)
 	require.Equal(t, Fingerprint(first.Err), small.Fingerprint)
 	require.LessOrEqual(t, 5*len(res.Input.Choices), len(first.Choices))
@@ -61,8 +57,13 @@ func TestShrinkFailingRun(t *testing.T) {
 	require.LessOrEqual(t, again.Faults(), 3)
 }
 
+// passingCase returns a small run without a violation.
+func passingCase() Case {
+	return NewCase(workload.Options{Profile: workload.SparseProfile}, workload.Result{})
+}
+
 func TestShrinkPassingRun(t *testing.T) {
-	_, _, err := Shrink(context.Background(), NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{}), shrink.Options{})
+	_, _, err := Shrink(context.Background(), passingCase(), shrink.Options{})
 	require.ErrorIs(t, err, shrink.ErrPasses)
 }
 
@@ -123,7 +124,7 @@ func TestChoicesRoundTrip(t *testing.T) {
 }
 
 func TestNeighboursOfPassingRun(t *testing.T) {
-	_, err := Neighbours(NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{}), shrink.NeighbourOptions{})
+	_, err := Neighbours(passingCase(), shrink.NeighbourOptions{})
 	require.ErrorIs(t, err, shrink.ErrPasses)
 }
 

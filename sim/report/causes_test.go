@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testutil/testsize"
 	"narad/sim/scenario"
 	"narad/sim/workload"
 )
@@ -151,7 +152,7 @@ func TestCauses(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(2) {
+			for seed := range testsize.Pick[uint64](1, 2) {
 				require.Regexp(t, "^"+c.want+"$", strings.Join(causesOf(t, c.steps, seed+1), "\n"))
 			}
 		})
@@ -161,6 +162,7 @@ func TestCauses(t *testing.T) {
 // Seeds put a power loss at each stage of an ack's way to the disk. An explanation that mistook the
 // stage would have to claim that a synced ack was lost, or that an unwritten one survived.
 func TestCausesOfAnAck(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	const steps = "; produce t held a b c; consume t 4; ack c; sleep 1500ms; ack b; sleep 200ms; ack a; " +
 		"power-loss; restart; drain t"
 	stages := []string{

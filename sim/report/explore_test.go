@@ -15,45 +15,28 @@ import (
 	"narad/sim/workload"
 )
 
-// planted runs a case and injects a failure whenever a process crash undid an ack.
-func planted(o workload.Options) workload.Result {
-	r := workload.Run(o)
-	if r.Causes[model.CrashedAcked.String()] > 0 && r.Err == nil {
-		r.Err = model.Violate("INV-00", "an ack was undone")
-	}
-	return r
-}
-
-// smallFailing records and explores a small run whose planted failure requires some of its client
-// calls, but not all. Not every run does: scripts make calls that cannot be omitted.
-func smallFailing(t *testing.T) *Recording {
-	o := workload.Options{Profile: workload.NodeProfile}
-	for o.Seed = 1; o.Seed < 400; o.Seed++ {
-		o.Limits = &workload.Limits{Operations: 40, Strikes: 3, Traffic: 8 * time.Second, Producers: 2, Consumers: 2, Topics: 1, Partitions: 1, Size: 100, FaultsBelow: 1, Batch: 1}
-		if p := planted(o); p.Err != nil && p.Operations <= exploreCalls && !crashesAnyway(o, p) {
-			c := campaign.NewCase(o, p)
-			r := Record(c, c.Options())
-			r.Result.Err = p.Err
-			require.NoError(t, r.explore(planted, none))
-			require.NotNil(t, r.Needed)
-			needed := r.Needed.neededCalls()
-			if 0 < needed && needed < len(r.Needed.Calls) && r.Needed.Spared["fault"] != TooLong {
-				return r
-			}
+// plantedAt returns a simulator that fails each run in which a process crashes, and in which so many
+// messages are accepted. That failure requires the produces, and no other call.
+func plantedAt(accepted int) func(workload.Options) workload.Result {
+	return func(o workload.Options) workload.Result {
+		r := workload.Run(o)
+		if r.Err == nil && r.Stats.ProcessCrashes > 0 && r.Accepted >= accepted {
+			r.Err = model.Violate("INV-00", "planted")
 		}
+		return r
 	}
-	t.Fatal("no seed has the planted failure")
-	return nil
 }
 
-// crashesAnyway reports whether a run crashes even without strikes, since scripts and healing
-// also restart nodes.
-func crashesAnyway(o workload.Options, r workload.Result) bool {
-	calm := *o.Limits
-	calm.Strikes, calm.FaultsBelow = 0, 1
-	o.Choices, o.Limits = r.Choices, &calm
-	again := workload.Run(o)
-	return again.Faults() > 0
+// smallCrashing returns the options of a run with a few calls and one crash. Its profile has no
+// features and it makes no random choice, so no seed can change that.
+func smallCrashing() workload.Options {
+	return workload.Options{
+		Profile: workload.LongProfile, Choices: []uint32{},
+		Limits: &workload.Limits{
+			Operations: 40, Strikes: 1, Traffic: 4 * time.Second, Producers: 1, Consumers: 1,
+			Topics: 1, Partitions: 1, Size: 100, FaultsBelow: 1, ScriptsBelow: 1, Batch: 1,
+		},
+	}
 }
 
 func none(campaign.Case, shrink.NeighbourOptions) ([]shrink.Decision, error) { return nil, nil }
@@ -61,10 +44,18 @@ func none(campaign.Case, shrink.NeighbourOptions) ([]shrink.Decision, error) { r
 // The report correctly names the fault and the calls that the failure requires.
 func TestExplore(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
-	r := smallFailing(t)
+	o := smallCrashing()
+	r := Record(campaign.NewCase(o, workload.Result{}), o)
+	planted := plantedAt(r.Result.Accepted)
+	r.Result.Err = planted(o).Err
+	require.NoError(t, r.explore(planted, none))
+
 	n := r.Needed
-	require.Equal(t, Gone, n.Spared["fault"], "no ack is undone without a crash")
-	require.Regexp(t, `the (process crash|power loss) of n1 at \d`, n.Fault)
+	require.NotNil(t, n)
+	require.Positive(t, n.neededCalls())
+	require.Less(t, n.neededCalls(), len(n.Calls))
+	require.Equal(t, Gone, n.Spared["fault"])
+	require.Regexp(t, `the process crash of n\d at \d`, n.Fault)
 	for _, c := range n.Calls {
 		l := *r.Case.Limits
 		l.Without = append(slices.Clone(l.Without), c.Number)
@@ -87,7 +78,7 @@ func TestExplore(t *testing.T) {
 
 // Explore does nothing for a run that passes, is too large or is not reproducible.
 func TestExploreSkipsUnsuitableRuns(t *testing.T) {
-	c := campaign.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
+	c := campaign.NewCase(smallCrashing(), workload.Result{})
 	r := Record(c, c.Options())
 	require.NoError(t, r.Explore())
 	require.Nil(t, r.Needed)

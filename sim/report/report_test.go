@@ -19,41 +19,48 @@ import (
 	"narad/internal/testutil/testsize"
 	"narad/sim/campaign"
 	"narad/sim/model"
+	"narad/sim/scenario"
 	"narad/sim/workload"
 )
 
-// plainLoad matches the plan of a mixed load without tracked topics, topic changes or a failing
-// disk.
-var plainLoad = regexp.MustCompile(
-	`"mixed load".* Churn:0s .* ReadErrors:0 FaultGap:0s .* Rot:0s .* Stuck:0s .* Lies:0}$`)
+// eventful is a scenario with something for each part of a report: acks in and out of order, which
+// fill both slots of consumer.ahead, a lease that runs out, and a crash. It has too many messages
+// for a trace to show them all; see maxWideEvents.
+const eventful = `
+	topic t --partitions 2 --visibility 5s
+	produce t a b c --partition 0
+	produce t d --partition 1
+	consume t 3 --partition 0
+	ack b
+	sleep 2s
+	ack a
+	sleep 4s
+	crash
+	restart
+	produce t m1..m30 --partition 0
+	drain t
+	sleep 2s`
 
-// plainSeed returns the first seed that has such a plan, and acks some messages.
-func plainSeed(t *testing.T) uint64 {
-	for seed := range uint64(1000) {
-		if !plainLoad.MatchString(workload.PlanOf(workload.Options{Seed: seed})) {
-			continue
-		}
-		if workload.Run(workload.Options{Seed: seed}).Acked >= 40 {
-			return seed
-		}
-	}
-	t.Fatal("no seed is plain")
-	return 0
-}
-
-// failing records a run and plants a failure in it, as if the check of an early ack had failed.
-func failing(t *testing.T) *Recording {
-	o := workload.Options{Seed: plainSeed(t), Profile: workload.NodeProfile}
+// recordEventful records a run of that scenario, which passes.
+func recordEventful(t *testing.T) *Recording {
+	s, err := scenario.Parse("eventful", eventful)
+	require.NoError(t, err)
+	o := workload.Playing(&scenario.Run{Scenario: s, Seed: 1})
 	r := Record(campaign.NewCase(o, workload.Result{}), o)
 	require.NoError(t, r.Result.Err)
-	n := 0
+	return r
+}
+
+// failing records a run and plants a failure in it, as if the check of its first ack had failed.
+func failing(t *testing.T) *Recording {
+	r := recordEventful(t)
 	for _, e := range r.Events {
-		v, ok := e.Event.Event.(event.Acked)
-		if n++; !ok || n < 40 {
-			continue
+		if v, ok := e.Event.Event.(event.Acked); ok {
+			r.Result.Err = errorAt(e.Node, v.Key, model.Violate("INV-06",
+				"ack of offset %d was accepted at %d, the lease expired at %d",
+				model.Offset(v.Offset), v.At, v.At-1))
+			return r
 		}
-		r.Result.Err = errorAt(e.Node, v.Key, model.Violate("INV-06", "ack of offset %d was accepted at %d, the lease expired at %d", model.Offset(v.Offset), v.At, v.At-1))
-		return r
 	}
 	t.Fatal("the run has no ack")
 	return nil
@@ -74,10 +81,13 @@ func (w *wrapped) Unwrap() error { return w.err }
 // Recording does not change a run.
 func TestRecordingChangesNothing(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
-	o := workload.Options{Seed: 5, Profile: workload.NodeProfile}
-	c := campaign.NewCase(o, workload.Result{})
-	r := Record(c, c.Options())
+	o := workload.Options{Profile: workload.NodeProfile}
+	r := Record(campaign.NewCase(o, workload.Result{}), o)
 	require.Equal(t, workload.Run(o).Hash, r.Result.Hash)
+}
+
+func TestRecordingHasEverything(t *testing.T) {
+	r := recordEventful(t)
 	require.NotEmpty(t, r.Calls)
 	require.NotEmpty(t, r.Events)
 	require.NotEmpty(t, r.Disk)
@@ -89,7 +99,6 @@ func TestRecordingChangesNothing(t *testing.T) {
 
 // The trace follows the offset named by the failed check, starting at its produce.
 func TestTrace(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
 	r := failing(t)
 	f := r.Focus()
 	require.Equal(t, "INV-06", f.Invariant)
@@ -132,7 +141,6 @@ var (
 
 // The page is well-formed and self-contained, and includes the evidence.
 func TestPage(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
 	r := failing(t)
 	var page bytes.Buffer
 	require.NoError(t, r.HTML(&page))
@@ -187,8 +195,7 @@ func wellFormed(t *testing.T, html string) {
 
 // A passing run has a page too.
 func TestPageForPassingRun(t *testing.T) {
-	c := campaign.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, workload.Result{})
-	r := Record(c, c.Options())
+	r := recordEventful(t)
 	var page bytes.Buffer
 	require.NoError(t, r.HTML(&page))
 	require.Contains(t, page.String(), "No violation found")
@@ -200,19 +207,14 @@ func TestPageForPassingRun(t *testing.T) {
 
 // Until ends the run at the given time and keeps its state.
 func TestUntil(t *testing.T) {
-	for seed := uint64(1); seed <= 10; seed++ {
-		c := campaign.NewCase(workload.Options{Seed: seed, Profile: workload.NodeProfile}, workload.Result{})
-		o := c.Options()
-		o.Watch = &workload.Watch{Until: 3 * time.Second}
-		r := Record(c, o)
-		require.LessOrEqual(t, r.Result.Simulated, 3*time.Second)
-		require.Contains(t, r.State, "state at 3s")
-		require.Contains(t, r.State, "supervisor")
-		if strings.Contains(r.State, "high watermark") {
-			return
-		}
+	o := smallCrashing()
+	o.Limits.Strikes = 0 // or the node might be down just then
+	o.Watch = &workload.Watch{Until: 3 * time.Second}
+	r := Record(campaign.NewCase(o, workload.Result{}), o)
+	require.LessOrEqual(t, r.Result.Simulated, 3*time.Second)
+	for _, want := range []string{"state at 3s", "supervisor", "high watermark"} {
+		require.Contains(t, r.State, want)
 	}
-	t.Fatal("no state shows a partition")
 }
 
 func TestFocusOnLostMessage(t *testing.T) {

@@ -14,7 +14,6 @@ import (
 	"narad/engine/waitqueue"
 	"narad/env"
 	"narad/internal/base"
-	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/model"
 	"narad/sim/workload"
@@ -26,7 +25,6 @@ var dumped = regexp.MustCompile(`\{[A-Z]\w*:|\b(engine|wal|segment|committer)\.[
 
 // Every row of the trace has exactly one actor, and shows the state of all other lanes.
 func TestSequence(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
 	r := failing(t)
 	f, trace := r.Focus(), r.Trace()
 	q := r.sequence(f, trace)
