@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/testutil/testsize"
 	"narad/sim/scenario"
 )
 
@@ -72,6 +73,7 @@ func TestDamageToTheScrubsFileCostsNothing(t *testing.T) {
 
 // Damage excuses exactly what is beyond the promises.
 func TestWhatDamageExcuses(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	const (
 		single     = "topic t; topic u; produce t a; produce u b; sleep 2s; "
 		replicated = "nodes 3; topic t --replicas 3; backup; produce t a; sleep 5s; "

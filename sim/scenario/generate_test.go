@@ -7,17 +7,26 @@ import (
 
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testutil/testsize"
 )
 
-// A new word or flag fails this test until the generator draws it.
-func TestGenerateDrawsTheWholeVocabulary(t *testing.T) {
-	drawn := map[string]bool{"seeds": true} // it does not affect a run
-	flag := regexp.MustCompile(`--[a-z-]+`)
-	for seed := range uint64(2000) {
+func TestGeneratedScenariosAreValidAndRepeat(t *testing.T) {
+	for seed := range testsize.Pick[uint64](100, 500, 2000) {
 		text := Generate(seed)
 		require.Equal(t, text, Generate(seed))
 		_, err := Parse("generated", text)
 		require.NoError(t, err, text)
+	}
+}
+
+// A new word or flag fails this test until the generator draws it.
+func TestGenerateDrawsTheWholeVocabulary(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
+	drawn := map[string]bool{"seeds": true} // it does not affect a run
+	flag := regexp.MustCompile(`--[a-z-]+`)
+	for seed := range uint64(2000) {
+		text := Generate(seed)
 		for line := range strings.Lines(text) {
 			for _, name := range append(flag.FindAllString(line, -1), strings.Fields(line)[0]) {
 				drawn[name] = true

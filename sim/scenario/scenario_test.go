@@ -60,6 +60,7 @@ func contradict(line string) string {
 
 // Every shipped scenario passes, and fails at each expect line that is contradicted.
 func TestExamples(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	files, err := filepath.Glob("../../docs/examples/scenarios/*.txt")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
@@ -68,7 +69,7 @@ func TestExamples(t *testing.T) {
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			require.True(t, strings.Contains(pages, "scenarios/"+filepath.Base(file)), "no page links to it")
-			text, seeds := read(t, file), testsize.Pick(2, 2, 10, 500)
+			text, seeds := read(t, file), testsize.Pick(1, 2, 10, 500)
 			if strings.Contains(text, "expect sometimes") {
 				seeds += 15
 			}
@@ -76,6 +77,9 @@ func TestExamples(t *testing.T) {
 				seeds = max(seeds/100, 1)
 			}
 			require.Empty(t, findings(t, text, seeds))
+			if !testsize.AtLeast(testsize.Medium) {
+				return
+			}
 
 			lines, changed := strings.Split(text, "\n"), 0
 			for i, line := range lines {
@@ -152,25 +156,29 @@ func TestTwoCallsWithOneHandle(t *testing.T) {
 	require.Empty(t, findings(t, "topic t --tracked; produce t a; consume t; nack a &; release a; drain t", 8))
 }
 
-// Each of these was shrunk from a generated scenario that failed with the given seed.
+// Each of these was shrunk from a generated scenario that failed.
 func TestShrunkScenarios(t *testing.T) {
-	for seed, text := range map[uint64]string{
-		3019634: "topic t; produce t a; fill-disk; grow t 2; consume t",
-		3019378: "topic t --durable-leases; produce t a; consume t; ack a &; ack a",
-		3027040: "nodes 3; topic t --replicas 3 --durable-leases; produce t a; stop all at point; consume t",
-		3026984: "nodes 3; fail-disk at operation of *.wal; crash all before sync of *.wal; restart",
-		3025836: "topic t; produce t m5..m16 --size 70000; sleep 9s; fail-disk; produce t a; heal; restart",
+	for name, text := range map[string]string{
+		"a topic grows on a full disk": "topic t; produce t a; fill-disk; grow t 2; consume t",
+		"two acks of a durable lease":  "topic t --durable-leases; produce t a; consume t; ack a &; ack a",
+		"all replicas stop amid a consume": "nodes 3; topic t --replicas 3 --durable-leases; " +
+			"produce t a; stop all at point; consume t",
+		"all nodes crash while a WAL fails": "nodes 3; fail-disk at operation of *.wal; " +
+			"crash all before sync of *.wal; restart",
+		"the disk fails after large messages": "topic t; produce t m5..m16 --size 70000; sleep 9s; " +
+			"fail-disk; produce t a; heal; restart",
 	} {
-		s, err := scenario.Parse("f", strings.ReplaceAll(text, "; ", "\n"))
-		require.NoError(t, err)
-		r := &scenario.Run{Scenario: s, Seed: seed}
-		workload.Run(workload.Playing(r))
-		require.NoError(t, r.Err, text)
+		table, err := explore(text, testsize.Pick(1, 3, 30))
+		require.NoError(t, err, name)
+		for _, r := range table.Runs {
+			require.NoError(t, r.Err, "%s, seed %d", name, r.Seed)
+		}
 	}
 }
 
 // A review of the checkers planted bugs that only these caught. LIM-05, INV-02
 func TestScenariosThatSeedsMiss(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for name, text := range map[string]string{
 		"a freed place wakes a consumer": "topic t --tracked; limit t --key-concurrency 1; " +
 			"produce t a b --key k; consume t; consume t --wait 10s &; expect delivered b; " +
@@ -196,7 +204,7 @@ func TestScenariosThatSeedsMiss(t *testing.T) {
 			"limit t --rate 10/s; produce t m1..m90; cut owner; consume t 40 --via n1 --wait 4s &; " +
 			"consume t 40 --via n2 --wait 4s &; consume t 40 --via n3 --wait 4s; wait",
 	} {
-		require.Empty(t, findings(t, text, 3), name)
+		require.Empty(t, findings(t, text, testsize.Pick(1, 3)), name)
 	}
 }
 
