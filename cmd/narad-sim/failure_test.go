@@ -27,9 +27,9 @@ func TestFailureFlags(t *testing.T) {
 
 // A plan replays the run that it was recorded from.
 func TestPlanReplays(t *testing.T) {
-	r := workload.Run(workload.Options{Seed: 7, Profile: workload.NodeProfile, Record: true})
+	r := workload.Run(workload.Options{Seed: 7, Profile: workload.SparseProfile, Record: true})
 	path := filepath.Join(t.TempDir(), "plan.json")
-	require.NoError(t, writeCase(campaign.NewCase(workload.Options{Seed: 7, Profile: workload.NodeProfile}, r), path))
+	require.NoError(t, writeCase(campaign.NewCase(workload.Options{Seed: 7, Profile: workload.SparseProfile}, r), path))
 	c, err := (&flags{failure: failureFlags{plan: path}}).loadCase()
 	require.NoError(t, err)
 	require.NotEmpty(t, c.Choices)
@@ -41,12 +41,12 @@ func TestPassingRunHasNothingToShrink(t *testing.T) {
 	for _, a := range []failureFlags{
 		{shrink: true, budget: time.Second, runs: 10}, {neighbours: 3},
 	} {
-		require.Equal(t, 2, single(flags{seed: 7, campaign: campaign.Campaign{Profile: workload.NodeProfile}, failure: a}))
+		require.Equal(t, 2, single(flags{seed: 7, campaign: campaign.Campaign{Profile: workload.SparseProfile}, failure: a}))
 	}
 }
 
 func TestStalePlanIsRefused(t *testing.T) {
-	o := workload.Options{Profile: workload.NodeProfile}
+	o := workload.Options{Profile: workload.SparseProfile}
 	path := filepath.Join(t.TempDir(), "plan.json")
 	require.NoError(t, writeCase(campaign.NewCase(o, workload.Result{Plan: "machines=9"}), path))
 	_, err := (&flags{failure: failureFlags{plan: path}}).loadCase()
@@ -55,7 +55,7 @@ func TestStalePlanIsRefused(t *testing.T) {
 
 func TestReportIsWritten(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "world.html")
-	require.Equal(t, 0, single(flags{seed: 7, campaign: campaign.Campaign{Profile: workload.NodeProfile}, failure: failureFlags{report: path}}))
+	require.Equal(t, 0, single(flags{seed: 7, campaign: campaign.Campaign{Profile: workload.SparseProfile}, failure: failureFlags{report: path}}))
 	info, err := os.Stat(path)
 	require.NoError(t, err)
 	require.Positive(t, info.Size())
@@ -63,5 +63,5 @@ func TestReportIsWritten(t *testing.T) {
 }
 
 func TestNoDivergence(t *testing.T) {
-	require.Equal(t, "seed 7: two more runs were identical\n", divergence(7, workload.NodeProfile))
+	require.Equal(t, "seed 7: two more runs were identical\n", divergence(7, workload.SparseProfile))
 }

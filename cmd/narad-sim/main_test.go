@@ -43,12 +43,12 @@ func TestTable(t *testing.T) {
 }
 
 func TestTablesCountTheFaultsOfSingleNodes(t *testing.T) {
-	c := campaign.Campaign{First: 1, Seeds: 3, Profile: workload.NodeProfile}
-	text := strikeTable(c.Run(func(workload.Result) {}).Total.Goals)
-	for _, name := range workload.LocalFaultNames() {
-		require.Contains(t, text, name)
+	names := workload.LocalFaultNames()
+	text := strikeTable(map[string]int{workload.StrikeGoal + names[0]: 7})
+	require.Regexp(t, names[0]+` +7\n`, text)
+	for _, name := range names[1:] {
+		require.Regexp(t, name+` +0\n`, text)
 	}
-	require.Regexp(t, `(?m) [1-9]\d*$`, text)
 }
 
 func TestProgressStopsAtItsBudget(t *testing.T) {

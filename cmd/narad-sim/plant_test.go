@@ -11,6 +11,7 @@ import (
 
 	"narad/sim/history"
 	"narad/sim/mutants"
+	"narad/sim/scenario"
 	"narad/sim/workload"
 )
 
@@ -138,7 +139,9 @@ func TestPassListsChecks(t *testing.T) {
 // The counts come from the checkers: they agree with the run's own totals, and a check that had
 // nothing to examine is not listed.
 func TestChecksAreCounted(t *testing.T) {
-	r := workload.Run(workload.Options{Seed: 2, Profile: workload.SparseProfile}) // it drains all topics
+	s, err := scenario.Parse("", "topic t\nproduce t a b\nconsume t\ncrash\nrestart\ndrain t")
+	require.NoError(t, err)
+	r := workload.Run(workload.Playing(&scenario.Run{Scenario: s, Seed: 1}))
 	runs := map[string]int{}
 	for c := range r.Checks.All() {
 		what, _, _ := strings.Cut(c.What, ":")
@@ -146,7 +149,7 @@ func TestChecksAreCounted(t *testing.T) {
 	}
 	require.Equal(t, r.Leases, runs["leases"])
 	loss := r.Promises[history.NoLoss]
-	require.LessOrEqual(t, r.Accepted, loss.Judged+loss.AllWaived(), "a child owes them too")
+	require.Equal(t, r.Accepted, loss.Judged+loss.AllWaived())
 	require.NotRegexp(t, `(?m)^  \S+ +0 `, checkTable(r.Checks.All()))
 }
 

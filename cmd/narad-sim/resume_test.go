@@ -13,7 +13,7 @@ import (
 
 func TestResumeSkipsPassedSeeds(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
-	c := campaign.Campaign{Profile: workload.SparseProfile, First: 1, Seeds: 4}
+	c := campaign.Campaign{Profile: workload.ErasuresProfile, First: 1, Seeds: 4}
 	j, err := openJournal(path, c)
 	require.NoError(t, err)
 	j.record(workload.Result{Seed: 1})

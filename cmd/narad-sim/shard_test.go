@@ -33,7 +33,7 @@ func TestShardsCoverEachSeedOnce(t *testing.T) {
 func TestMergeNeedsEveryShard(t *testing.T) {
 	dir := t.TempDir()
 	run := func(args ...string) int {
-		return execute(append([]string{"--profile", "sparse", "--seeds", "3", "--out", dir}, args...))
+		return execute(append([]string{"--profile", "erasures", "--seeds", "3", "--out", dir}, args...))
 	}
 	merge := func(args ...string) int { return execute(append([]string{"merge", dir}, args...)) }
 	require.Equal(t, exitUsage, merge(), "no shards")

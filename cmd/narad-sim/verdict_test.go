@@ -89,7 +89,7 @@ func TestCampaignStops(t *testing.T) {
 
 func TestCampaignGoesOnUntilCovered(t *testing.T) {
 	run := func(covered func(seen int) bool) (seeds []uint64) {
-		c := campaign.Campaign{First: 1, Seeds: 2, Workers: 1, Profile: workload.SparseProfile}
+		c := campaign.Campaign{First: 1, Seeds: 2, Workers: 1, Profile: workload.ErasuresProfile}
 		c.Covered = func(map[string]int) bool { return covered(len(seeds)) }
 		s := c.Run(func(r workload.Result) { seeds = append(seeds, r.Seed) })
 		require.Equal(t, len(seeds)-c.Seeds, s.Extra)
