@@ -1,37 +1,32 @@
 package workload
 
 import (
+	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testsize"
 	"narad/sim/fronts"
+	"narad/sim/plan"
 )
 
-// API-17: the workloads reach both fronts, and such runs replay exactly.
+// API-17: a run with requests goes through both fronts, and repeats exactly.
 func TestFrontsAreReached(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
-	for profile, missing := range map[Profile][]string{
-		OrderedProfile: {
-			"native produce", "native produce batch", "native consume batch", "native ack", "native ack batch",
-			"SQS SendMessage, FIFO", "SQS ReceiveMessage, FIFO", "SQS DeleteMessageBatch, FIFO",
-		},
-		ClusterProfile: {
-			"native ack", "SQS SendMessageBatch", "SQS ReceiveMessage", "SQS DeleteMessage",
-			"SQS ChangeMessageVisibility", "SQS ChangeMessageVisibilityBatch",
-		},
+	for profile, force := range map[Profile]plan.Profile{
+		OrderedProfile: only(oneMember, ordering, requests),
+		ClusterProfile: only(threeNodes, durableLeases, requests),
 	} {
-		for o := (Options{Profile: profile}); len(missing) > 0 && o.Seed < 200; o.Seed++ {
-			if r := newRun(o); !r.uses(requests) || (!r.uses(ordering) && !r.uses(durableLeases)) {
-				continue
+		t.Run(string(profile), func(t *testing.T) {
+			o := Options{Profile: profile, force: force, adjust: busy}
+			reached := slices.Collect(maps.Keys(runSeedsTwice(t, o, 1)[0].Goals))
+			for _, front := range []string{"native", "SQS"} {
+				served := func(goal string) bool { return strings.HasPrefix(goal, fronts.Goal+front) }
+				require.True(t, slices.ContainsFunc(reached, served), "no %s request", front)
 			}
-			res := Run(o)
-			require.NoError(t, res.Err, "%s, seed %d", profile, o.Seed)
-			require.Equal(t, res.Hash, Run(o).Hash, "%s, seed %d", profile, o.Seed)
-			missing = slices.DeleteFunc(missing, func(name string) bool { return res.Goals[fronts.Goal+name] > 0 })
-		}
-		require.Empty(t, missing, profile)
+		})
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"narad/sim/model"
 )
 
-// Regression test for a check that never ended, at seed 2081300640.
+// A create without a response may take effect at any later time, or never. Regression test for a
+// check that never ended, because a topic had dozens of those.
 func TestManyCreatesWithoutAResponse(t *testing.T) {
 	check := func(creates, deletes int) error {
 		var all topicHistories

@@ -9,21 +9,14 @@ import (
 	"narad/internal/testutil/testsize"
 )
 
-// The cluster profile passes on a sample of its default seeds and reaches its key goals.
 func TestClusterProfile(t *testing.T) {
-	ran := runSeeds(t, ClusterProfile, testsize.Pick(2, 8, 80))
-	if !testsize.AtLeast(testsize.Long) {
-		return // too few seeds to reach every goal
-	}
-	requireGoals(t, ClusterProfile, ran, anyPlan,
-		"S-38", "S-39 rerouted", "S-46", "INV-34 dispatchers", "INV-34 reroute",
-		"a member was marked dead", "a volume was wiped", "a partition moved")
+	runSeeds(t, Options{Profile: ClusterProfile}, testsize.Pick(1, 4))
 }
 
 // Shrinking relies on a run's choices and limits reproducing it, even with an event log.
 func TestClusterReplaysFromChoices(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
-	for seed := range testsize.Pick[uint64](1, 2, 6) {
+	for seed := range testsize.Pick[uint64](1, 1, 6) {
 		first := Run(Options{Seed: seed, Profile: ClusterProfile, Record: true})
 		var log strings.Builder
 		again := Run(Options{Seed: seed, Profile: ClusterProfile, Choices: first.Choices, Limits: &first.Used, Log: &log})

@@ -12,7 +12,7 @@ import (
 
 func TestEveryVariantOfAnErasureIsValid(t *testing.T) {
 	for _, e := range erasures() {
-		for seed := range uint64(100) {
+		for seed := range testsize.Pick[uint64](5, 30, 100) {
 			_, err := scenario.Parse(e.ID, e.text(seed))
 			require.NoError(t, err, e.text(seed))
 		}
@@ -21,8 +21,9 @@ func TestEveryVariantOfAnErasureIsValid(t *testing.T) {
 
 // A campaign requires every goal, so none may depend on luck.
 func TestMostRunsOfAnErasureReachItsGoal(t *testing.T) {
+	testsize.Require(t, testsize.Long) // narad-sim plays each file as often as it says
 	played, reached := map[string]int{}, map[string]int{}
-	for _, r := range runSeeds(t, ErasuresProfile, testsize.Pick(3, ErasureRuns(), 5*ErasureRuns())) {
+	for _, r := range runSeeds(t, Options{Profile: ErasuresProfile}, 5*ErasureRuns()) {
 		id := erasureOf(r.Seed).ID
 		played[id]++
 		reached[id] += r.Goals[id]
@@ -30,6 +31,10 @@ func TestMostRunsOfAnErasureReachItsGoal(t *testing.T) {
 	for id, runs := range played {
 		assert.Greater(t, 2*reached[id], runs, id)
 	}
+}
+
+func TestErasuresProfile(t *testing.T) {
+	runSeeds(t, Options{Profile: ErasuresProfile}, testsize.Pick(3, len(erasures())))
 }
 
 func TestErasureWhoseWitnessFailsReachesNoGoal(t *testing.T) {

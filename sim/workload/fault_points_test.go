@@ -67,7 +67,7 @@ func TestPointsAreReached(t *testing.T) {
 		{ClusterProfile, 20},
 	} {
 		total := map[string]sim.PlaceCount{}
-		for _, r := range runSeeds(t, sample.profile, sample.seeds) {
+		for _, r := range runSeeds(t, Options{Profile: sample.profile}, sample.seeds) {
 			for p, n := range r.Stats.Points { // order-free: sums
 				n.Add(total[p])
 				total[p] = n

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/plan"
 	"narad/sim/scenario"
@@ -14,6 +15,7 @@ import (
 
 // Each workload draws every fault that it does not exclude.
 func TestWorkloadsDrawEveryFault(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	type pair struct{ workload, fault string }
 	allowed, drawn := map[pair]bool{}, map[pair]bool{}
 	for profile, seeds := range map[Profile]uint64{ // order-free: sets

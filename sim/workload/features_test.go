@@ -13,7 +13,7 @@ import (
 
 // Any two features meet in some run, unless their needs and conflicts say why they cannot.
 func TestFeaturesMeet(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long)
 	type pair [2]plan.Name
 	all, missing := features.Features(), map[pair]bool{}
 	for i, a := range all {
@@ -29,9 +29,9 @@ func TestFeaturesMeet(t *testing.T) {
 	for seed := uint64(1); seed <= 5000 && len(missing) > 0; seed++ {
 		for _, row := range profileTable {
 			selected := features.Select(seed, row.Profile)
-			for p := range missing { // order-free: a set
-				if selected.Has(p[0]) && selected.Has(p[1]) {
-					delete(missing, p)
+			for i, a := range selected { // which is in the catalog's order, like the pairs
+				for _, b := range selected[i:] {
+					delete(missing, pair{a, b})
 				}
 			}
 		}

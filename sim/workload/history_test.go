@@ -10,6 +10,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/history"
 	"narad/sim/scenario"
@@ -18,34 +19,32 @@ import (
 // A wider waiver, or a workload whose faults no longer meet its messages, fails no seed. It only
 // makes "ok" mean less. The limits leave room for the chance that so few seeds are subject to.
 func TestRunsJudgeWhatTheyUsedTo(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	type share struct {
 		promise        history.Promise
 		judged, tested int // percent of all claims
 	}
 	for _, tc := range []struct {
 		profile Profile
-		seeds   uint64
+		seeds   int
 		atLeast []share
 	}{
-		{NodeProfile, 12, []share{
+		{NodeProfile, 40, []share{
 			{history.NoLoss, 55, 25}, {history.AckStays, 55, 30}, {history.LeaseHolds, 65, 0},
 		}},
-		{ClusterProfile, 6, []share{
+		{ClusterProfile, 20, []share{
 			{history.NoLoss, 55, 15}, {history.AckStays, 80, 50}, {history.LeaseHolds, 75, 0},
 		}},
-		{EnumeratedProfile, 60, []share{
+		{EnumeratedProfile, 200, []share{
 			{history.NoLoss, 80, 65}, {history.AckStays, 90, 0}, {history.LeaseHolds, 85, 1},
 		}},
 	} {
 		t.Run(string(tc.profile), func(t *testing.T) {
-			t.Parallel()
 			// Each seed has the same weight, because a few have a thousand times the calls of
 			// others.
 			judged, tested := make([]int, len(tc.atLeast)), make([]int, len(tc.atLeast))
 			runs := make([]int, len(tc.atLeast))
-			for seed := uint64(1); seed <= tc.seeds; seed++ {
-				r := Run(Options{Seed: seed, Profile: tc.profile})
-				require.NoError(t, r.Err, "seed %d", seed)
+			for _, r := range runSeeds(t, Options{Profile: tc.profile}, tc.seeds) {
 				for i, want := range tc.atLeast {
 					c := r.Promises[want.promise]
 					if claims := c.Judged + c.AllWaived(); claims > 0 {
@@ -76,10 +75,7 @@ func TestHarmlessFaultsWaiveNothing(t *testing.T) {
 			"fill-disk --leave 500000\nsleep 3s\nack a b\nsleep 1s\ncrash\nrestart",
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, err := scenario.Parse("", text)
-			require.NoError(t, err)
-			r := Run(Playing(&scenario.Run{Scenario: s, Seed: 1}))
-			require.NoError(t, r.Err)
+			r := mustRun(t, playing(t, text, 1))
 			for _, promise := range []history.Promise{history.AckStays, history.LeaseHolds} {
 				assert.Equal(t, 2, r.Promises[promise].Judged, "%v: %v", promise, r.Promises.Waived())
 			}
@@ -108,10 +104,8 @@ func TestDamageIsSkippedAndReported(t *testing.T) {
 		sent + "flip-bit *.log --message b\ncrash\nrestart\nproduce t c\nsleep 2s",
 		"nodes 3\n" + sent + "flip-bit owner:t *.log --message a\nlose-disk other:t/0\nsleep 2s\ndrain t",
 	} {
-		s, err := scenario.Parse("", text)
-		require.NoError(t, err)
 		for seed := range uint64(5) {
-			require.NoError(t, Run(Playing(&scenario.Run{Scenario: s, Seed: seed + 1})).Err)
+			mustRun(t, playing(t, text, seed+1))
 		}
 	}
 }
@@ -197,10 +191,8 @@ func TestNoFalseAlarms(t *testing.T) {
 			extend a --via other`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, err := scenario.Parse("", text)
-			require.NoError(t, err)
 			for seed := range uint64(3) {
-				require.NoError(t, Run(Playing(&scenario.Run{Scenario: s, Seed: seed + 1})).Err)
+				mustRun(t, playing(t, text, seed+1))
 			}
 		})
 	}

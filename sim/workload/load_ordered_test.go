@@ -8,30 +8,36 @@ import (
 
 	"narad/internal/testutil/testsize"
 	"narad/sim/model"
+	"narad/sim/plan"
 )
 
 // ORD-11..ORD-16
 func TestOrderedProfiles(t *testing.T) {
 	for _, profile := range []Profile{OrderedProfile, OrderedClusterProfile, OrderedReplicasProfile} {
-		ran := runSeeds(t, profile, testsize.Pick(1, 2, 12))
-		requireRepeatable(t, ran)
-		for _, r := range ran {
-			require.Positive(t, r.Promises.Searched())
-		}
+		t.Run(string(profile), func(t *testing.T) {
+			if profile != OrderedProfile {
+				testsize.Require(t, testsize.Medium)
+			}
+			for _, r := range runSeedsTwice(t, Options{Profile: profile}, testsize.Pick(1, 1, 12)) {
+				require.Positive(t, r.Promises.Searched(), "seed %d", r.Seed)
+			}
+		})
 	}
 }
 
-// ORD-01: the same clients and the same checker find an ordinary topic out of order.
+// ORD-01: the same clients and the same checker find an ordinary topic out of order. With few
+// messages, or many keys, it could keep the order by chance.
 func TestOrdinaryTopicIsNotOrdered(t *testing.T) {
-	for seed, found := uint64(0), 0; found < 3; seed++ {
-		require.Less(t, seed, uint64(6), "too few seeds have found it")
-		err := Run(Options{Profile: OrderedProfile, Seed: seed, unordered: true}).Err
-		if err == nil { // a run with few messages may keep the order by chance
-			continue
-		}
-		found++
+	o := Options{Profile: OrderedProfile, force: only(oneMember, ordering), unordered: true}
+	o.adjust = func(p *plan.Plan) {
+		busy(p)
+		p.Keys = 2
+	}
+	for o.Seed = range testsize.Pick[uint64](1, 3) {
+		err := Run(o).Err
 		v, ok := errors.AsType[*model.Violation](err)
-		require.True(t, ok, "seed %d: %v", seed, err)
-		require.Equal(t, "ORD-12", v.Invariant, "seed %d: %v", seed, err)
+		require.True(t, ok, "seed %d: %v", o.Seed, err)
+		// Which of the two rules breaks first depends on the schedule.
+		require.Contains(t, []string{"ORD-12", "ORD-13"}, v.Invariant, "seed %d: %v", o.Seed, err)
 	}
 }

@@ -47,9 +47,8 @@ func (r *run) tryBeginScript(name string) bool {
 // featuresOf selects the features of a run, and leaves out those that have been dropped.
 func (o Options) featuresOf() plan.Set {
 	row := o.Profile.row()
-	if o.largest != "" {
-		row.With = append(slices.Clip(row.With), o.largest)
-	}
+	row.With = slices.Concat(row.With, o.force.With)
+	row.Without = slices.Concat(row.Without, o.force.Without)
 	selected := features.Select(o.Seed, row)
 	if o.Limits == nil {
 		return selected

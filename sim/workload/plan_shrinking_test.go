@@ -12,51 +12,48 @@ import (
 )
 
 func TestLimitsCut(t *testing.T) {
-	r := firstRun(t, Options{Profile: CapsProfile}, func(r Result) bool {
-		return r.Used.Strikes > 0 && r.Used.Operations > 200
-	})
-	l := r.Used
+	o := eventful()
+	whole := mustRun(t, o)
+	require.Positive(t, whole.Used.Strikes)
+	require.Greater(t, whole.Used.Operations, 100)
+
+	l := whole.Used
 	l.Operations, l.Strikes, l.ScriptsBelow = 20, 0, 1
-	cut := Run(Options{Seed: r.Seed, Profile: CapsProfile, Limits: &l})
-	require.NoError(t, cut.Err)
+	o.Limits = &l
+	cut := mustRun(t, o)
 	require.LessOrEqual(t, cut.Used.Operations, 20)
 	require.Zero(t, cut.Stats.ProcessCrashes+cut.Stats.PowerLosses)
-	require.Less(t, cut.Tried, r.Tried)
+	require.Less(t, cut.Tried, whole.Tried)
 }
 
 // Skipped calls are not made, and skipping them loses no message.
 func TestLimitsLeaveOutCalls(t *testing.T) {
-	o := Options{Profile: CapsProfile, Record: true}
-	r := firstRun(t, o, func(r Result) bool { return len(r.Calls) > 50 && r.Accepted > 50 })
-	o.Seed = r.Seed
-	l := r.Used
+	o := eventful()
+	whole := mustRun(t, o)
+
+	l := whole.Used
 	// The runs diverge at the first skipped call, so later numbers may belong to other calls.
-	for _, c := range r.Calls[10:] {
+	for _, c := range whole.Calls[10:] {
 		l.Without = append(l.Without, c.Number)
 	}
 	l.ScriptsBelow = 1 // the cut run might draw a script that makes more calls than it has saved
 	o.Limits = &l
-	cut := Run(o)
-	require.NoError(t, cut.Err)
-	require.Less(t, cut.Operations, r.Operations)
+	cut := mustRun(t, o)
+	require.Less(t, cut.Operations, whole.Operations)
 	require.Equal(t, l.Without[0], cut.Used.Without[0])
-	require.Less(t, cut.Accepted, r.Accepted)
+	require.Less(t, cut.Accepted, whole.Accepted)
 }
 
 // The number of failing file calls can be limited.
 func TestLimitsSpareFileCalls(t *testing.T) {
-	o := Options{Profile: DiskFaultProfile}
-	var r Result
-	for r.Used.FaultsBelow <= 5 {
-		o.Seed++
-		r = Run(o)
-		require.NoError(t, r.Err)
-	}
-	r.Used.FaultsBelow = 3
-	o.Limits = &r.Used
-	cut := Run(o)
-	require.NoError(t, cut.Err)
-	require.Equal(t, 3, cut.Used.FaultsBelow)
+	const text = "topic t\nfail-disk --op create --file *.log\nproduce t a\nsleep 20s\nheal"
+	whole := mustRun(t, playing(t, text, 1))
+	require.Greater(t, whole.Used.FaultsBelow, 5, "the commit is retried")
+
+	o := playing(t, text, 1)
+	o.Limits = &whole.Used
+	o.Limits.FaultsBelow = 3
+	require.Equal(t, 3, mustRun(t, o).Used.FaultsBelow)
 }
 
 // A shrunk plan may ask for pauses below its grid.

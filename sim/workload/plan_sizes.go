@@ -137,7 +137,7 @@ type sizes struct {
 func (r *run) stretch(o Options) {
 	p := &r.plan
 	r.sizes = sizes{
-		forced: o.largest != "", spent: map[quantity]int{}, reached: map[string]int{},
+		forced: o.largest, spent: map[quantity]int{}, reached: map[string]int{},
 		nextAt: map[quantity]env.Instant{},
 	}
 	p.Topics[0].Partitions = r.size(partitionCount, p.Topics[0].Partitions)

@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -9,10 +8,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testsize"
+	"narad/sim/plan"
 )
 
 // The seeds of each profile draw sizes at their limits, and never beyond.
 func TestSizesAreDrawnUpToTheirLimits(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for _, profile := range []Profile{
 		NodeProfile, ClusterProfile, TrackedProfile, ReclaimProfile, OrderedProfile, ReplicasProfile,
 	} {
@@ -33,35 +34,27 @@ func TestSizesAreDrawnUpToTheirLimits(t *testing.T) {
 	}
 }
 
-// Each workload uses its sizes, and passes with them at their limits.
-func TestWorkloadsReachTheLimits(t *testing.T) {
-	batches := []quantity{produceBatch, consumeBatch, ackBatch}
-	common := append([]quantity{partitionCount, keyBytes, idBytes}, batches...)
-	tracked := append([]quantity{redriveBatch, headerCount, headerBytes, awaitedDelay}, common...)
-	for _, c := range []struct {
-		profile Profile
-		durable bool
-		size    testsize.Size
-		want    []quantity
-	}{
-		{OrderedProfile, false, testsize.Medium, append([]quantity{anyDelay}, common...)},
-		{NodeProfile, true, testsize.Long, append([]quantity{anyDelay, partitionCount}, batches...)},
-		{TrackedProfile, false, testsize.Long, tracked},
-		{TrackedClusterProfile, false, testsize.Long, append([]quantity{childCount}, tracked...)},
-		{ReplicasProfile, false, testsize.Long, append([]quantity{childCount, awaitedDelay}, common...)},
+// A workload uses its sizes, and passes with them at their limits. limitExplorations has the other
+// workloads, and the full batch of acks, which depends on what a consumer happens to get.
+func TestOrderedWorkloadReachesTheLimits(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
+	for stretch, want := range map[plan.Name][]quantity{
+		fullBatches: {produceBatch, consumeBatch},
+		wideTopics:  {partitionCount},
+		longDelays:  {anyDelay},
+		longFields:  {keyBytes, idBytes},
 	} {
-		t.Run(fmt.Sprintf("%s,durable=%t", c.profile, c.durable), func(t *testing.T) {
-			testsize.Require(t, c.size)
-			for missing := c.want; len(missing) > 0; {
-				q := missing[0]
-				suits := func(r *run) bool { return r.uses(q.feature) && r.uses(durableLeases) == c.durable }
-				_, found := search(t, Options{Profile: c.profile, largest: q.feature}, suits, func(r Result) bool {
-					missing = slices.DeleteFunc(slices.Clone(missing), func(q quantity) bool {
-						return r.Goals[limitGoal+q.name] > 0
-					})
-					return !slices.Contains(missing, q)
-				})
-				require.True(t, found, "no %s at its limit", q.name)
+		t.Run(string(stretch), func(t *testing.T) {
+			o := Options{Profile: OrderedProfile, force: only(oneMember, ordering, stretch), largest: true}
+			o.adjust = func(p *plan.Plan) {
+				busy(p)
+				if stretch == fullBatches {
+					withBacklog(p)
+				}
+			}
+			r := mustRun(t, o)
+			for _, q := range want {
+				require.Positive(t, r.Goals[limitGoal+q.name], q.name)
 			}
 		})
 	}
@@ -70,7 +63,7 @@ func TestWorkloadsReachTheLimits(t *testing.T) {
 // A full batch may spend its credit long after it was sent, but only once.
 func TestCreditOfAFullBatchIsSpentOnce(t *testing.T) {
 	for times, passes := range map[int]bool{1: true, 2: false} {
-		r := newRun(Options{Profile: OrderedProfile, Seed: 1, largest: fullBatches})
+		r := newRun(Options{Profile: OrderedProfile, force: forcing(fullBatches), largest: true})
 		r.w.Go("script", func() {
 			r.e.Sleep(time.Minute)
 			require.Equal(t, produceBatch.limit, r.size(produceBatch, 1))

@@ -9,15 +9,12 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/sim/history"
-	"narad/sim/scenario"
 )
 
 // playWith plays a scenario, and calls meddle once its nodes have started.
 func playWith(t *testing.T, text string, meddle func(*run)) (*run, error) {
 	t.Helper()
-	s, err := scenario.Parse("", text)
-	require.NoError(t, err)
-	r := newRun(Playing(&scenario.Run{Scenario: s, Seed: 1}))
+	r := newRun(playing(t, text, 1))
 	r.plugins = append(r.plugins, &plugin{steps: func() { meddle(r) }})
 	return r, r.drive()
 }

@@ -39,9 +39,13 @@ type Options struct {
 
 	Hang func(report string) // see sim.Options.Hang
 
-	play      *scenario.Run // see Playing
-	unordered bool          // gives the ordered profiles an ordinary topic, to test their checker
-	largest   plan.Name     // stretches these sizes, always to their limits
+	play *scenario.Run // see Playing
+
+	// These let a test construct the situation that it needs.
+	force     plan.Profile     // features to have and to lack, besides those of Profile
+	adjust    func(*plan.Plan) // changes the plan once it has been drawn
+	unordered bool             // gives the ordered profiles an ordinary topic, to test their checker
+	largest   bool             // a size that is stretched always reaches its limit
 }
 
 // Result is the outcome of a run, with its statistics.
@@ -254,6 +258,9 @@ func newRun(o Options) *run {
 	} else {
 		r.plan = features.Draw(w, selected, policy)
 		r.enterFeatures(selected)
+	}
+	if o.adjust != nil {
+		o.adjust(&r.plan)
 	}
 	if r.uses(requests) {
 		r.openFronts()

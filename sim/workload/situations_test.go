@@ -11,6 +11,7 @@ import (
 
 // Every situation is a valid scenario file, and together they use every fault of the language.
 func TestSituationsUseEveryFaultWord(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	used := map[string]bool{}
 	for seed := range uint64(Situations()) {
 		text := EnumeratedProfile.Scenario(seed)
@@ -46,7 +47,7 @@ func TestFirstSituationsMeetFirstCovers(t *testing.T) {
 }
 
 func TestEnumeratedProfile(t *testing.T) {
-	for _, r := range runSeeds(t, EnumeratedProfile, testsize.Pick(3, 20, 200)) {
+	for _, r := range runSeeds(t, Options{Profile: EnumeratedProfile}, testsize.Pick(3, 20, 200)) {
 		require.Positive(t, r.Tried, "seed %d", r.Seed)
 	}
 }

@@ -9,22 +9,25 @@ import (
 
 // A run's recorded choices reproduce it.
 func TestReplayFromChoices(t *testing.T) {
-	first := Run(Options{Seed: 7, Record: true})
+	o := eventful()
+	first := mustRun(t, o)
 	require.NotEmpty(t, first.Choices)
-	again := Run(Options{Seed: 7, Choices: first.Choices})
+	o.Choices = first.Choices
+	again := mustRun(t, o)
 	require.Equal(t, first.Hash, again.Hash)
 	require.Equal(t, first.Acked, again.Acked)
 }
 
 // The event log is readable and does not affect the run.
 func TestEventLog(t *testing.T) {
+	const text = "topic t\nproduce t a b\nconsume t 2\nack b\nsleep 2s\ncrash\nrestart"
 	var log strings.Builder
-	quiet := firstRun(t, Options{Profile: SparseProfile}, func(r Result) bool {
-		return r.Acked > 10 && r.Stats.ProcessCrashes > 0
-	})
-	loud := Run(Options{Profile: SparseProfile, Seed: quiet.Seed, Log: &log})
-	require.Equal(t, quiet.Hash, loud.Hash)
-	for _, want := range []string{"boot", "process crash", "wal.BatchSynced", "event.Leased", "committer.WindowWritten"} {
+	loud := playing(t, text, 1)
+	loud.Log = &log
+	require.Equal(t, mustRun(t, playing(t, text, 1)).Hash, mustRun(t, loud).Hash)
+	for _, want := range []string{
+		"boot", "process crash", "wal.BatchSynced", "event.Leased", "committer.WindowWritten",
+	} {
 		require.Contains(t, log.String(), want)
 	}
 }
