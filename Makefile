@@ -5,7 +5,6 @@ MAKEFLAGS += --no-print-directory
 
 PKG ?= ./...
 # DAY selects the seeds and mutants that the sampled targets run, so coverage rotates daily.
-# .ci/run fixes it.
 DAY ?= $(shell echo $$(( $$(date +%s) / 86400 )))
 SEEDS ?= 1500
 PART ?= 0/1
@@ -27,9 +26,10 @@ SIM := bin/narad-sim
 # not compile them.
 TAGS := -tags integration
 HOST_LINUX = linux/$(shell go env GOARCH)
-# The packages whose tests depend on the test size.
+# The packages whose tests depend on the test size, and those of them that start real processes.
 SIZED = $(shell go list $(TAGS) -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(PKG) | \
 	awk '/ .*testutil\/testsize/ {print $$1}')
+REAL = $(patsubst ./%,narad/%,$(shell .ci/real-packages))
 # The packages that have benchmarks. Linking the other tests would take longer than running these.
 BENCHED = $(sort $(dir $(shell grep -rl --include='*_test.go' '^func Benchmark' $(PKG:%/...=%))))
 CONCURRENT := ^narad/(cmd/narad|bench/load|client|server(/conformance|/sqs.*|/internal/(plainhttp|httpfront))?|cluster/metaraft)$$
@@ -56,8 +56,9 @@ lint: ## run gofmt, vet, staticcheck and our own rules for sources and pages
 	unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "$$unformatted"; exit 1; }
 	go vet $(TAGS) $(PKG)
 	go vet $(PKG) # mostly cached; finds a test file that lacks its package's tag
+	for module in docs/examples/*/go.mod; do go vet -C "$${module%/*}" ./...; done
 	go tool staticcheck $(TAGS) $(PKG)
-	NARAD_TEST_SIZE=medium go test ./internal/testutil/tidy
+	NARAD_TEST_SIZE=medium go test -vet=off ./internal/testutil/tidy
 	go mod verify
 
 sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of other profiles
@@ -75,11 +76,21 @@ sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of ot
 
 ##@ Larger tests
 
-medium: ## run the tests with larger enumerations and real processes
-	NARAD_TEST_SIZE=medium go test $(TAGS) -count 1 -timeout 30m $(PKG)
+# test-in-turn tests the packages $(1) at the size of its target's name. Those that start real
+# processes come last, one at a time, and share one build. TestSystem belongs to system-test.
+define test-in-turn
+	$(call test-together,$(filter-out $(REAL),$(1)))
+	$(if $(filter $(REAL),$(1)),$(MAKE) build)
+	$(call test-together,$(filter $(REAL),$(1)),NARAD_BINARY=$(CURDIR)/bin/narad,-p 1)
+endef
+test-together = $(if $(1),NARAD_TEST_SIZE=$@ $(2) go test $(TAGS) $(TESTFLAGS) $(3) \
+	-vet=off -count 1 -timeout 30m -skip '^TestSystem$$' $(1))
 
-long: ## run the tests with their full enumerations, except those of system-test
-	NARAD_TEST_SIZE=long go test $(TAGS) $(TESTFLAGS) -count 1 -p 3 -timeout 30m $(filter-out %/systemtest,$(SIZED))
+medium: ## run the tests with larger enumerations and real processes
+	$(call test-in-turn,$(shell go list $(TAGS) $(PKG)))
+
+long: ## run the tests with their full enumerations, real clusters and all the guides
+	$(call test-in-turn,$(SIZED))
 
 soak: ## run the deepest enumerations and the real-process suites (hours)
 	NARAD_TEST_SIZE=soak go test $(TAGS) -count 1 -timeout 0 $(SIZED)
@@ -87,7 +98,7 @@ soak: ## run the deepest enumerations and the real-process suites (hours)
 # Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
 # Only the packages that use real goroutines and sockets run more than their short tests. The
 # whole-node tier has not been run under the detector yet. In Go 1.26 the timers of a synctest bubble
-# share one detector context, which can crash it on several threads. So the gate uses one thread, and
+# share one detector context, which can crash it on several threads. So QUICK=1 uses one thread, and
 # so do the client's tests, which fire the most timers.
 race: ## run the tests under the race detector; QUICK=1 runs only the short, concurrent ones
 ifdef QUICK
@@ -228,8 +239,8 @@ docs: ## build the site into bin/_site/html and check its links; needs mdBook, w
 reference: ## regenerate the generated pages in docs from their sources
 	go test -run '^TestReferencePage' ./cmd/narad ./server ./server/config ./server/observe/metrics ./sim/scenario -update
 
-release-check: ## run all that the gate only samples or skips (hours); it resumes, and ONLY=REGEXP selects checks
-	.ci/release '$(ONLY)'
+release-check: ## run .ci/explore at its full size (hours); it resumes, and ONLY=REGEXP selects steps
+	.ci/explore --release '$(ONLY)'
 
 stored-data: ## have the commit FROM write the data that server/compattest opens from then on
 	source=$$(mktemp -d); trap 'rm -r "$$source"' EXIT; git archive $(FROM) | tar -xC "$$source"; \

@@ -17,7 +17,7 @@ import (
 // a cache of its own, so that the made-up commit does not stay in the user's.
 const offlineProject = `
 export GOPROXY=file://$(go env GOMODCACHE)/cache/download GOSUMDB=off GOWORK=off
-export GOMODCACHE=$PWD/cache GOFLAGS=-modcacherw GIT_ALLOW_PROTOCOL=file:https
+export GOMODCACHE=$PWD/cache GOFLAGS="$GOFLAGS -modcacherw" GIT_ALLOW_PROTOCOL=file:https
 export GIT_CONFIG_NOSYSTEM=1 GIT_CONFIG_GLOBAL=$PWD/gitconfig
 git config --global user.name test
 git config --global user.email test@example.com

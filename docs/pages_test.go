@@ -33,7 +33,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -48,47 +47,50 @@ import (
 // hangTimeout bounds a page. It only serves to detect hangs.
 const hangTimeout = 25 * time.Minute
 
+// TestPages runs as many pages at a time as there are cores, because they depend on real time.
 func TestPages(t *testing.T) {
 	testsize.Require(t, testsize.Medium)
 	needs(t, "bash", "curl")
-	binary, err := testcluster.Binary()
-	require.NoError(t, err)
-	bin := filepath.Dir(binary)
+	bin := installPrograms(t)
 
 	_, startServer, _ := strings.Cut(read(t, "getting-started.md"), "\n## Start a server\n")
 	prelude, err := parse(startServer)
 	require.NoError(t, err)
 	guides, err := filepath.Glob("guides/*.md")
 	require.NoError(t, err)
-	var pages sync.WaitGroup // pages mostly wait, so t.Parallel would allow too few at a time
-	defer pages.Wait()
 	for _, name := range append(guides, "getting-started.md", "operations/tls.md", "../README.md") {
-		pages.Go(func() {
-			t.Run(filepath.Base(name), func(t *testing.T) {
-				page := read(t, name)
-				blocks, err := parse(page)
-				require.NoError(t, err)
-				if slices.Contains(slowPages, filepath.Base(name)) {
-					testsize.Require(t, testsize.Long)
-				}
-				if strings.Contains(page, "getting-started.md#start-a-server") {
-					blocks = slices.Insert(blocks, 0, prelude[0])
-				}
-				sh := newShell(t, bin)
-				for _, b := range blocks {
-					if !t.Run(fmt.Sprint("line ", b.line), func(t *testing.T) {
-						needs(t, b.needs...)
-						require.NoError(t, sh.paste(b))
-					}) {
-						return
-					}
-				}
-			})
+		t.Run(filepath.Base(name), func(t *testing.T) {
+			page := read(t, name)
+			blocks, err := parse(page)
+			require.NoError(t, err)
+			if slices.Contains(slowPages, filepath.Base(name)) {
+				testsize.Require(t, testsize.Long)
+			}
+			if strings.Contains(page, "getting-started.md#start-a-server") {
+				blocks = slices.Insert(blocks, 0, prelude[0])
+			}
+			t.Parallel()
+			newShell(t, bin).pasteAll(t, blocks)
 		})
 	}
 }
 
-// slowPages take ten seconds or more each, so they run with "make long", as in CI.
+// installPrograms returns the directory that the pages have as GOBIN. It has links to narad and to
+// the programs that were built beside it, so that "go install" finds them up to date.
+func installPrograms(t *testing.T) string {
+	narad, err := testcluster.Binary()
+	require.NoError(t, err)
+	bin := t.TempDir()
+	require.NoError(t, os.Symlink(narad, filepath.Join(bin, "narad")))
+	others, err := filepath.Glob(filepath.Join(filepath.Dir(narad), "narad-*"))
+	require.NoError(t, err)
+	for _, path := range others {
+		require.NoError(t, os.Symlink(path, filepath.Join(bin, filepath.Base(path))))
+	}
+	return bin
+}
+
+// slowPages take ten seconds or more each, so they are left to "make long".
 var slowPages = []string{
 	"README.md", "cadence.md", "change-the-engine.md", "children.md", "crash.md", "extend.md",
 	"lose-a-node.md", "planted-bug.md", "scenarios.md", "simulate-your-store.md", "simulator.md",
@@ -243,6 +245,19 @@ func unusedPorts() int {
 		}
 	}
 	return first
+}
+
+// pasteAll runs each block as a subtest, until one fails.
+func (s *shell) pasteAll(t *testing.T, blocks []block) {
+	for _, b := range blocks {
+		passed := t.Run(fmt.Sprint("line ", b.line), func(t *testing.T) {
+			needs(t, b.needs...)
+			require.NoError(t, s.paste(b))
+		})
+		if !passed {
+			return
+		}
+	}
 }
 
 // paste runs a block, and returns an error unless it does what the page says.

@@ -98,7 +98,7 @@ type server struct {
 }
 
 func startServer(t *testing.T) *server {
-	binary, err := testcluster.Build(t.TempDir())
+	binary, err := testcluster.Binary()
 	require.NoError(t, err)
 	c, err := testcluster.Launch(testcluster.Config{
 		Binary: binary, Dir: t.TempDir(), Nodes: 1, Env: []string{"NARAD_SQS_ADDR=127.0.0.1:0"},

@@ -14,9 +14,11 @@ concurrency:
 jobs:
   gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0 # the rolling upgrade builds the last release
       - uses: actions/setup-go@v7
         with:
           go-version: 1.26.x
@@ -49,7 +51,7 @@ jobs:
       - run: go build -o bin/ ./cmd/...
       - run: .ci/smoke bin
       - if: runner.os == 'macOS'
-        run: go test ./...
+        run: go test -vet=off ./...
 
   dist:
     runs-on: ubuntu-latest

@@ -15,8 +15,12 @@ jobs:
       checks: ${{ steps.list.outputs.checks }}
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
+        with:
+          go-version: 1.26.x
+          check-latest: true
       - id: list
-        run: echo "checks=$(.ci/release --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+        run: echo "checks=$(.ci/explore --release --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
 
   release-check:
     needs: list
@@ -31,30 +35,26 @@ jobs:
         check: ${{ fromJSON(needs.list.outputs.checks) }}
     steps:
       - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0 # the rolling upgrade builds the last release
       - uses: actions/setup-go@v7
         with:
           go-version: 1.26.x
           check-latest: true
       - uses: mamba-org/setup-micromamba@v3
-      - run: |
-          sudo apt-get update
-          sudo apt-get install -y --no-install-recommends haproxy nginx prometheus fuse3 sqlite3
-          micromamba create -y -q -p "$PWD/bin/tools" -c conda-forge kubernetes-helm docker-compose
-      - if: matrix.check == 'windows' || matrix.check == 'arm64'
-        run: sudo apt-get install -y --no-install-recommends wine wine64 qemu-user
       - if: matrix.check == 'macos'
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - if: matrix.check == 'kubernetes'
         run: |
           kind create cluster --wait 5m
           printf '%s\n' CONTEXT=kind-kind 'LOAD=kind load image-archive' >>"$GITHUB_ENV"
-      - run: make release-check ONLY=${{ matrix.check }}
+      - run: .ci/explore --release ${{ matrix.check }}
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: log-${{ matrix.check }}
           path: |
-            bin/release
+            bin/explore
             failures
 
   # The deepest enumerations take longer than the whole release check may.
@@ -63,6 +63,8 @@ jobs:
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0
       - uses: actions/setup-go@v7
         with:
           go-version: 1.26.x

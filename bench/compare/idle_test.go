@@ -18,6 +18,8 @@ import (
 	"narad/internal/testutil/testcluster"
 )
 
+func TestMain(m *testing.M) { testcluster.Main(m) }
+
 // BenchmarkIdleWorkers measures what idle workers of 100 topics cost three nodes and their own
 // process: one worker for all topics, and one for each. It reports milliseconds of CPU per second.
 func BenchmarkIdleWorkers(b *testing.B) {

@@ -17,11 +17,14 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
 	"narad/server"
 	"narad/server/broker"
 	"narad/sim/disk"
 )
+
+func TestMain(m *testing.M) { testcluster.Main(m) }
 
 // host starts a real server. If set, spoil wraps its handler to tamper with requests or responses.
 func host(t *testing.T, spoil func(http.Handler) http.Handler) *Server {
@@ -91,6 +94,7 @@ func TestModes(t *testing.T) {
 
 // The run fails if the server accepts a message but does not store it.
 func TestLossIsSeen(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	old := stuckLimit
 	stuckLimit = 2 * time.Second
 	defer func() { stuckLimit = old }()
@@ -187,7 +191,7 @@ func TestOpenLoop(t *testing.T) {
 // StartNarad starts the real binary and can read its CPU time.
 func TestProcess(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	path, err := FindServer("", t.TempDir())
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	s, err := StartNarad(path, t.TempDir())
 	require.NoError(t, err)
@@ -212,7 +216,7 @@ func TestProcess(t *testing.T) {
 
 func TestProcessWithTLS(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	path, err := FindServer("", t.TempDir())
+	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	s, err := StartNaradTLS(path, t.TempDir())
 	require.NoError(t, err)

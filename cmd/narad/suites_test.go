@@ -13,7 +13,7 @@ import (
 
 // suite runs a plan on three real processes, sending each request to an arbitrary node. The run
 // fails if a message is lost, was never produced or has the wrong topic (CHK-03), and porcupine
-// checks each history (CHK-05). CI runs the suites on every change (CHK-04).
+// checks each history (CHK-05). The gate runs the first two suites (CHK-04).
 func suite(t *testing.T, c torture.Config) *torture.Report {
 	t.Parallel()
 	path := buildBinary(t)
@@ -37,7 +37,6 @@ func TestSuiteNothingBroken(t *testing.T) {
 // CHK-02, FAIL-30, FAIL-31: a rolling restart under load redelivers no acked message. It ends the
 // leases of the plain topic, and none of the tracked one (RTY-17).
 func TestSuiteRollingRestart(t *testing.T) {
-	testsize.Require(t, testsize.Long)
 	v := suite(t, torture.Config{Plan: torture.Rolling, Visibility: 10 * time.Second})
 	require.Equal(t, 3, v.Stops)
 	require.Positive(t, v.Resumed, "no lease was long enough for a restart")

@@ -28,7 +28,7 @@ const lastRelease = "d0164041d283c1fd0b32e9db21bf00e7c81be864"
 // TestRollingUpgrade follows docs/operations/upgrade.md on three nodes of the last release, while
 // producers and workers run. Every job that was accepted must reach a worker.
 func TestRollingUpgrade(t *testing.T) {
-	testsize.Require(t, testsize.Long)
+	testsize.Require(t, testsize.Medium)
 	older := lastReleaseBinary(t)
 	c := newProcesses(t, 3)
 	newer := c.Nodes[0].Binary

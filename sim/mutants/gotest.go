@@ -67,7 +67,7 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 		pattern := "^(" + strings.Join(m.Tests, "|") + ")$"
 		test := m.command(binary, "-test.timeout=1h", "-test.failfast", "-test.run", pattern)
 		test.Dir = filepath.Join(root, m.Package)
-		test.Env = append(test.Environ(), "NARAD_TEST_SIZE=long", "PWD="+test.Dir,
+		test.Env = append(test.Environ(), "NARAD_TEST_SIZE=long", "NARAD_BINARY=", "PWD="+test.Dir,
 			"GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+own)
 		out, err := test.CombinedOutput()
 		o.CPUSeconds = cpuSeconds(test)

@@ -45,9 +45,9 @@ func listPackages(t *testing.T) map[string]listedPackage {
 }
 
 // A hunk can still match after the code around it has changed, for example in a function with
-// other results. The gate runs few patches, and compiling them all would take too long.
+// other results. Compiling every patch would take too long for the gate.
 func TestPatchesTypeCheck(t *testing.T) {
-	testsize.Require(t, testsize.Long)
+	testsize.Require(t, testsize.Medium)
 	all, err := Load()
 	require.NoError(t, err)
 	absRoot, err := filepath.Abs(root)

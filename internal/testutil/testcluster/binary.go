@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -8,13 +9,16 @@ import (
 	"sync"
 )
 
-var built string // the temporary build directory, if any
+var (
+	inMain bool   // Main is running the tests
+	built  string // the temporary build directory, if any
+)
 
-// Binary builds narad once per test run and returns its path. NARAD_BINARY overrides it. The
-// package's TestMain must call [Main].
+// Binary is like [Build], but builds at most once per test run. The package's TestMain must call
+// [Main].
 var Binary = sync.OnceValues(func() (string, error) {
-	if path := os.Getenv("NARAD_BINARY"); path != "" {
-		return path, nil
+	if !inMain {
+		return "", errors.New("a package that runs narad needs a TestMain that calls testcluster.Main")
 	}
 	dir, err := os.MkdirTemp("", "narad-test-")
 	if err != nil {
@@ -24,21 +28,28 @@ var Binary = sync.OnceValues(func() (string, error) {
 	return Build(dir)
 })
 
-// Build builds narad into dir and returns its path. It must run inside the source tree.
+// Build builds narad into dir and returns its path. It must run inside the source tree. If
+// NARAD_BINARY is set, it returns that path instead, so that many packages can share one build.
 func Build(dir string) (string, error) {
 	if errUnsupported != nil {
 		return "", errUnsupported
 	}
+	if path := os.Getenv("NARAD_BINARY"); path != "" {
+		return path, nil
+	}
 	path := filepath.Join(dir, "narad")
-	cmd := exec.Command("go", "build", "-o", path, "narad/cmd/narad")
+	// Debug information would double the time of the link.
+	cmd := exec.Command("go", "build", "-ldflags=-w", "-o", path, "narad/cmd/narad")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("narad does not build: %w\n%s", err, out)
 	}
 	return path, nil
 }
 
-// Main runs the tests and removes the built binary.
+// Main runs the tests and removes the built binary. .ci/real-packages finds the packages that start
+// real processes by this call.
 func Main(m interface{ Run() int }) {
+	inMain = true
 	code := m.Run()
 	if built != "" {
 		os.RemoveAll(built)

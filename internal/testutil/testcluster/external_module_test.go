@@ -16,7 +16,7 @@ func TestExternalModule(t *testing.T) {
 	for _, args := range [][]string{{"vet", "./..."}, {"test", "-count=1", "./..."}, {"run", "."}} {
 		c := exec.Command("go", args...)
 		c.Dir = "../../../docs/examples/embedded"
-		c.Env = append(os.Environ(), "GOFLAGS=-mod=readonly")
+		c.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=readonly")
 		out, err := c.CombinedOutput()
 		require.NoError(t, err, "go %v:\n%s", args, out)
 	}

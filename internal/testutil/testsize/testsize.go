@@ -2,8 +2,8 @@
 // their [Seed]. NARAD_TEST_SIZE selects the size:
 //
 //	short     go test        seconds per package
-//	medium    make medium    adds real processes; what CI runs for most packages
-//	long      make long      full enumerations and real clusters; CI runs some packages
+//	medium    make medium    adds real processes; what .ci/run runs
+//	long      make long      full enumerations, and real clusters under faults; see .ci/explore
 //	soak      make soak      hours, on a quiet machine
 //
 // Exceptions for single packages may follow the size, as in "medium narad/wal=long". Without the
@@ -117,8 +117,8 @@ func Race() bool {
 	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
-// RequireUnlessRace is like [Require], but never skips under the race detector. CI runs the
-// detector at the short size, so it would otherwise miss a slow test of concurrent code.
+// RequireUnlessRace is like [Require], but never skips under the race detector. .ci/explore runs
+// the detector at the short size, so it would otherwise miss a slow test of concurrent code.
 func RequireUnlessRace(t testing.TB, s Size) {
 	t.Helper()
 	if !Race() {

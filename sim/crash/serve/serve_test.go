@@ -6,22 +6,29 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/internal/testutil/testcluster"
 	"narad/internal/testutil/testsize"
 	"narad/sim/crash"
 )
+
+func TestMain(m *testing.M) { testcluster.Main(m) }
 
 // A small sample of "make crash", which lets mutants name it.
 func TestServerSurvivesPowerLoss(t *testing.T) {
 	testsize.Require(t, testsize.Long) // it builds the server
 	bin := t.TempDir()
-	out, err := exec.Command("go", "build", "-o", bin, ".", "narad/cmd/narad").CombinedOutput()
+	out, err := exec.Command("go", "build", "-o", bin, ".").CombinedOutput()
 	require.NoError(t, err, "%s", out)
+	narad, err := testcluster.Binary()
+	require.NoError(t, err)
+	require.NoError(t, os.Symlink(narad, filepath.Join(bin, "narad")))
 	r, err := crash.Run(t.Context(), crash.Config{
 		Origin: bin, Workload: "./serve load ./narad", Check: "./serve verify ./narad",
 		MaxStates: testsize.Pick(0, 0, 30, 5000), MaxFailures: 1,
