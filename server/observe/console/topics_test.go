@@ -143,7 +143,7 @@ func TestStatusOfATrackedTopic(t *testing.T) {
 	require.NoError(t, os.MkdirAll(filepath.Join(obstacle, "x"), 0o700)) // fails each checkpoint
 	r.open(engine.Options{})
 	r.produce("jobs", 0, 1)
-	r.consume("jobs", 0)
+	require.NoError(t, r.e.Nack("jobs", r.consume("jobs", 0).Handle)) // a change to be saved
 	awaitFailing := func(want bool) {
 		require.Eventually(t, func() bool {
 			r.poll()

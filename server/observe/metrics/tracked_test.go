@@ -125,7 +125,7 @@ func TestLedgerFailing(t *testing.T) {
 	require.NoError(t, os.MkdirAll(filepath.Join(obstacle, "x"), 0o700)) // fails each checkpoint
 	r.open(engine.Options{})
 	r.produce("jobs", 0, 1)
-	r.consume("jobs", 0)
+	require.NoError(t, r.e.Nack("jobs", r.consume("jobs", 0).Handle)) // a change to be saved
 	r.await("narad_ledger_failing", "partition=0 topic=jobs", 1)
 	r.await("narad_ledger_errors_total", "op=journal topic=jobs", 1)
 	require.Positive(t, value(t, gather(t, r), unpersisted, "stage=disk"))
