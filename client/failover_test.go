@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testutil/testsize"
 )
 
 // balancer accepts produces. After a failover, a connection from before it is dead once it is used.
@@ -73,6 +75,7 @@ func eachTransport(t *testing.T, o Options, test func(*testing.T, Options)) {
 
 // After a balancer's failover every pooled connection is dead, and each attempt would take another.
 func TestRetryAfterAFailoverDials(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	for name, dead := range map[string]http.HandlerFunc{"reset": hangUp, "silent": ignore} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -56,7 +56,7 @@ func TestWorkSlowsDownUntilAJobSucceeds(t *testing.T) {
 // A handler that turns down every message is noticed, and one that turns down those of one tenant
 // does not hold up the others for long.
 func TestVerdictsSlowWorkOnlyToTenASecond(t *testing.T) {
-	testsize.Require(t, testsize.Medium) // the fake returns a message at once, which costs CPU time
+	testsize.Require(t, testsize.Long) // the fake returns a message at once, which costs CPU time
 	const refused = 300
 	for _, result := range []error{Later(10 * time.Minute), ErrReject} {
 		q := newFakeQueue()

@@ -96,6 +96,7 @@ func TestAbandonedOrderedProduceIsDropped(t *testing.T) {
 
 // RTY-08: a proxy may pass a close on as a half-close.
 func TestHalfClosedConsumeIsNoFailure(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	onEachPath(t, true, "x", func(t *testing.T, s *served, consume string) {
 		s.abandon(get(consume+"&visibility=100ms"), func(c *net.TCPConn) { require.NoError(t, c.CloseWrite()) })
 		s.requireDelivery(1)

@@ -14,6 +14,7 @@ import (
 
 	clusternode "narad/cluster/node"
 	"narad/internal/metastore"
+	"narad/internal/testutil/testsize"
 )
 
 func overEachTransport(t *testing.T, test func(t *testing.T, o settings)) {
@@ -76,6 +77,7 @@ func TestConnectionsAreShared(t *testing.T) {
 
 // A stalled upload loses its memory to a tenant that holds less, and is told why.
 func TestStalledBodyIsEvicted(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	overEachTransport(t, func(t *testing.T, o settings) {
 		o.MemoryBytes = 2 << 20
 		s := newTenants(t, o)
@@ -97,6 +99,7 @@ func TestStalledBodyIsEvicted(t *testing.T) {
 }
 
 func TestUnreadResponseIsEvicted(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	overEachTransport(t, func(t *testing.T, o settings) {
 		o.MemoryBytes = 6 << 20
 		s := newTenants(t, o)
@@ -116,6 +119,7 @@ func TestUnreadResponseIsEvicted(t *testing.T) {
 }
 
 func TestStalledBatchIsEvicted(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	overEachTransport(t, func(t *testing.T, o settings) {
 		o.MaxBatchBodyBytes = 3 << 20
 		s := newTenants(t, o)

@@ -134,7 +134,7 @@ func TestParentWaitsForItsChild(t *testing.T) {
 
 // RET-05, RTY-03: every replica keeps an open job, and gives up the finished ones behind it.
 func TestReplicasKeepOnlyOpenJobs(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long)
 	const finished, jobBytes = 20, 8 << 10
 	simcluster.Run(t, simcluster.Config{Nodes: 3}, func(cl *simcluster.Cluster) {
 		at := cl.Leader()

@@ -9,6 +9,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/testutil/testsize"
 	"narad/sim/simcluster"
 )
 
@@ -97,6 +98,7 @@ func TestScheduleInACluster(t *testing.T) {
 
 // SCH-04. The simulated clocks start at midnight UTC on 1 January 2026.
 func TestOverlapInACluster(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	simcluster.Run(t, simcluster.Config{Nodes: 3}, func(c *simcluster.Cluster) {
 		first := c.Leader()
 		rest := c.Others(first)

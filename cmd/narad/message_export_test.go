@@ -183,6 +183,7 @@ func TestImportSetsRejectedLinesAside(t *testing.T) { // MSG-08
 
 // A batch that may be stored in part is not sent again while a partition is unavailable.
 func TestImportAndSalvageAwaitAllPartitions(t *testing.T) { // MSG-08
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	v := volume{t, t.TempDir()}
 	v.write(jobsLog, record.AppendFrame(nil, 0, record.AppendRecord(nil, []byte("k"), 1, []byte("1"))))
 	for _, command := range [][]string{

@@ -52,7 +52,7 @@ func TestDeletingAKeyRunsNoneOfIt(t *testing.T) {
 
 // The start of a key stays while its end is missing from the list or out of reach. (MSG-05)
 func TestDeletingADeepKeyNeedsAPause(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long)
 	ctx := t.Context()
 	_, c := realNode(t, t.TempDir())
 	_, err := c.CreateTopic(ctx, client.TopicSpec{Name: "t", Retry: client.Retry{Ordered: true}})

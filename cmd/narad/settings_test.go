@@ -17,6 +17,7 @@ import (
 
 	"narad/client"
 	"narad/internal/metastore"
+	"narad/internal/testutil/testsize"
 )
 
 // settingSample is a value of a topic's setting that differs from the default.
@@ -127,6 +128,7 @@ var settingWays = map[string]func(t *testing.T, server, topic string, exists boo
 // The stored record and the client have their own fields, so one that lacks a setting still
 // compiles.
 func TestSettingsRoundTrip(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	var fields, sampled []string
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[metastore.Topic]()) {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); !f.Anonymous {

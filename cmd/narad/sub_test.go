@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/internal/testutil/testsize"
 )
 
 // outage drops the connections of requests whose path ends in a suffix, more often than the client
@@ -34,6 +35,7 @@ func outage(t *testing.T, h http.Handler, suffix string, after int32) string {
 }
 
 func TestSubSurvivesAnOutage(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	for name, flag := range map[string]string{"consume": "--raw", "ack": "--raw", "peek": "--peek"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -54,6 +56,7 @@ func TestSubSurvivesAnOutage(t *testing.T) {
 
 // RTY-08: a message that sub could not print has not failed.
 func TestSubReleasesWhatItCannotPrint(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	s := served(t)
 	require.Equal(t, 0, narad("", s, "topic", "add", "t", "--tracked", "--visibility=1h").status)
 	require.Equal(t, 0, narad("", s, "pub", "t", "m").status)
@@ -129,6 +132,7 @@ func TestPeekFollowsAPurge(t *testing.T) {
 }
 
 func TestSubOutlastsAMaintenancePage(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	h := newHandler(t)
 	var consumes atomic.Int32
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -150,6 +154,7 @@ func TestSubOutlastsAMaintenancePage(t *testing.T) {
 }
 
 func TestSubWaitsForAServerThatIsNotReady(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	for status, want := range map[int]int{502: exitOK, 503: exitOK, 429: exitOK, 404: exitFailed} {
 		h := newHandler(t)
 		var consumes atomic.Int32

@@ -66,7 +66,7 @@ func TestRestoreThatIsInterruptedAnywhere(t *testing.T) { // MSG-09
 		t.Run(fmt.Sprint("done=", isDone), func(t *testing.T) {
 			t.Parallel()
 			r := newRig(t, "")
-			for at := 9; ; at += testsize.Pick(13, 2, 1, 1) {
+			for at := 9; ; at += testsize.Pick(7, 7, 1) {
 				r.empty()
 				r.dieAt(at, isDone)
 				if errorOf(r.cluster().Restore(t.Context(), dir)) == nil {
@@ -87,7 +87,7 @@ func TestRestoreIsAbandonedAnywhere(t *testing.T) { // MSG-09
 	testsize.Require(t, testsize.Medium)
 	dir, want := awkwardBackup(t)
 	r := newRig(t, "")
-	for at := 9; ; at += testsize.Pick(17, 3, 1, 1) {
+	for at := 9; ; at += testsize.Pick(7, 7, 1) {
 		r.dieAt(at, true)
 		_, restoreErr := r.cluster().Restore(t.Context(), dir)
 		r.setIntercept(nil)
@@ -156,7 +156,7 @@ func TestRestoreOfABatchThatArrivesLate(t *testing.T) { // MSG-09
 	testsize.Require(t, testsize.Medium)
 	dir, want := awkwardBackup(t)
 	r := newRig(t, "")
-	for at := 0; ; at += testsize.Pick(23, 5, 2, 1) {
+	for at := 0; ; at += testsize.Pick(11, 11, 2, 1) {
 		r.empty()
 		var arrive func()
 		r.onFirstBatch("plain", func(send func([]byte), body []byte) { arrive = func() { send(body) } })

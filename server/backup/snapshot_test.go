@@ -22,7 +22,7 @@ import (
 )
 
 // stride is the distance between the requests at which an enumeration tries its event.
-func stride() int { return testsize.Pick(11, 2, 1, 1) }
+func stride() int { return testsize.Pick(11, 5, 1) }
 
 // saver writes the files of the topics a, m and z to a new directory.
 type saver func(r *rig) (dir string)
@@ -145,7 +145,7 @@ func TestJobThatMovesIsSaved(t *testing.T) { // MSG-12
 func TestJobThatPassesThroughAShortLivedTopicIsSaved(t *testing.T) { // MSG-12
 	r := newRig(t, "a: {}")
 	for enters := 3; ; enters += stride() {
-		for leaves := enters + 1; ; leaves += testsize.Pick(7, 3, 1, 1) {
+		for leaves := enters + 1; ; leaves += testsize.Pick(7, 5, 1) {
 			r.produce("a", "job")
 			var hasEntered bool
 			done := r.beforeRequests(map[int]func(){

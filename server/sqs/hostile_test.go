@@ -18,6 +18,7 @@ import (
 
 	"narad/internal/certs"
 	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 	"narad/server/broker"
 	"narad/server/internal/httpfront"
 )
@@ -79,6 +80,7 @@ func responseOn(t *testing.T, c net.Conn) *http.Response {
 
 // A request that is too large or has no key is refused before its body is sent. (SQS-04)
 func TestRefusedBeforeTheBody(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	withListener(t, broker.Options{}, httpfront.Options{ReadTimeout: time.Hour}, func(t *testing.T, r *rig, at endpoint) {
 		for status, request := range map[int]*http.Request{
 			400: r.key.jsonRequest("SendMessage", strings.Repeat(" ", maxBody+1)),
@@ -94,6 +96,7 @@ func TestRefusedBeforeTheBody(t *testing.T) {
 
 // SQS-03, SQS-04
 func TestStalledClientsAreDropped(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	timeouts := httpfront.Options{HeaderTimeout: 100 * time.Millisecond, ReadTimeout: 100 * time.Millisecond}
 	withListener(t, broker.Options{MemoryBytes: 8 << 20}, timeouts, func(t *testing.T, r *rig, at endpoint) {
 		text, head := wire(t, r.key.jsonRequest("SendMessage", object{"QueueUrl": "q", "MessageBody": "x"}))
@@ -145,6 +148,7 @@ func TestLongPollOnASocket(t *testing.T) {
 }
 
 func TestIdlePollsAreNotRefused(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	inVirtualTime(t, func(t *testing.T, r *rig) {
 		r.create("q", nil)
 		poll := object{"QueueUrl": "q", "MaxNumberOfMessages": 10, "WaitTimeSeconds": 20}

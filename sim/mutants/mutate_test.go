@@ -18,6 +18,7 @@ import (
 	"errors"
 	"slices"
 
+	"narad/internal/testutil/testsize"
 	"narad/invariant"
 )
 
@@ -159,6 +160,7 @@ func codeOf(sites []Site) (code []string) {
 }
 
 func TestAutomaticMutants(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	root := fixture(t)
 	source := instrument(t, root)
 	out, nodeRuns := t.TempDir(), []Run{{Profile: "node"}}

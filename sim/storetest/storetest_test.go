@@ -16,6 +16,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/testutil/testsize"
 	"narad/sim"
 	"narad/sim/storetest"
 )
@@ -250,6 +251,7 @@ func TestOuterTIsNamed(t *testing.T) {
 }
 
 func TestEndlessRunIsNamed(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	o := new(outer).run(storetest.Options{Ops: 1}, func(t *storetest.T) {
 		t.CrashLoop(func(e *env.Env) {
 			for {

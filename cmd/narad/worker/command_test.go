@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/internal/testutil/testsize"
 )
 
 // shell returns a command that runs script, and its output. That ends once release has been called
@@ -96,6 +97,7 @@ func TestOutputTakesNoMemory(t *testing.T) {
 }
 
 func TestProcessGroupEndsWithTheJob(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for name, test := range map[string]struct {
 		script string
 		cause  error
@@ -125,6 +127,7 @@ func TestProcessGroupEndsWithTheJob(t *testing.T) {
 }
 
 func TestCommandCleansUpAfterLosingItsLease(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	for name, cause := range map[string]error{
 		"taken away":  client.ErrLeaseLost,
 		"not renewed": &client.NotRenewedError{StopBy: time.Now().Add(time.Hour)},

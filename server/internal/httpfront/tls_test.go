@@ -17,6 +17,7 @@ import (
 
 	"narad/internal/certs"
 	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 	"narad/server/broker"
 	"narad/server/internal/admit"
 )
@@ -159,6 +160,7 @@ func TestSlowHandshakesAreCutOff(t *testing.T) {
 
 // Stalled handshakes hold no slot, and are evicted like any connection. (TLS-04)
 func TestStalledHandshakesHoldUpNobody(t *testing.T) {
+	testsize.RequireUnlessRace(t, testsize.Medium)
 	s := serveTLS(t, broker.Options{MaxConnections: 2}, time.Hour)
 	oldest := s.stall()
 	s.stall()

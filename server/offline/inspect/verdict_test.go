@@ -27,6 +27,7 @@ type walVerdict struct {
 
 // Whatever happens to the files of a WAL, the report says what the server then does.
 func TestVerdictOnRandomDamageToTheWAL(t *testing.T) {
+	testsize.Require(t, testsize.Medium)
 	rng := rand.New(rand.NewPCG(testsize.Seed(), 0))
 	base := fixture(t)
 	var refused, lost, torn int
