@@ -79,6 +79,7 @@ sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of ot
 # test-in-turn tests the packages $(1) at the size of its target's name. Those that start real
 # processes come last, one at a time, and share one build. TestSystem belongs to system-test.
 define test-in-turn
+	@go list $(TAGS) $(PKG) >/dev/null # make would take a failure to list for no packages
 	$(call test-together,$(filter-out $(REAL),$(1)))
 	$(if $(filter $(REAL),$(1)),$(MAKE) build)
 	$(call test-together,$(filter $(REAL),$(1)),NARAD_BINARY=$(CURDIR)/bin/narad,-p 1)

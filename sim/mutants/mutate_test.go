@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testutil/testsize"
 )
 
 const fixtureWAL = `package wal
@@ -18,7 +20,6 @@ import (
 	"errors"
 	"slices"
 
-	"narad/internal/testutil/testsize"
 	"narad/invariant"
 )
 

@@ -12,7 +12,7 @@ import (
 
 // An external module can use the engine, client and simulator as docs/guides/library.md describes.
 func TestExternalModule(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long) // it compiles the engine again, as a dependency
 	for _, args := range [][]string{{"vet", "./..."}, {"test", "-count=1", "./..."}, {"run", "."}} {
 		c := exec.Command("go", args...)
 		c.Dir = "../../../docs/examples/embedded"

@@ -17,5 +17,6 @@
 //   - delivery_test.go: the tests, invariants and profiles that evidence.md cites must exist.
 //   - commits_test.go: no page names a commit, other than for a data format.
 //   - width_test.go: prose wraps at 100 columns.
+//   - explore_test.go: how .ci/explore selects and resumes its steps.
 //   - module_test.go: loads the sources.
 package tidy

@@ -9,9 +9,11 @@ import (
 	"go/token"
 	"go/types"
 	"io"
+	"os/exec"
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -138,7 +140,15 @@ type checker struct {
 }
 
 // standard caches standard library packages across checkers.
-var standard = importer.ForCompiler(token.NewFileSet(), "source", nil)
+var standard = sync.OnceValue(func() types.Importer {
+	// A test that was built with -trimpath does not know where the library's source is.
+	root, err := exec.Command("go", "env", "GOROOT").Output()
+	if err != nil {
+		panic(err)
+	}
+	build.Default.GOROOT = strings.TrimSpace(string(root))
+	return importer.ForCompiler(token.NewFileSet(), "source", nil)
+})
 
 type checked struct {
 	pkg  *types.Package
@@ -146,7 +156,7 @@ type checked struct {
 }
 
 func newChecker(m *module) *checker {
-	c := &checker{m: m, std: standard, context: build.Default, done: map[string]*checked{}}
+	c := &checker{m: m, std: standard(), context: build.Default, done: map[string]*checked{}}
 	c.context.OpenFile = func(p string) (io.ReadCloser, error) {
 		i := slices.IndexFunc(m.files, func(f *file) bool { return f.path == p })
 		return io.NopCloser(bytes.NewReader(m.files[i].src)), nil
