@@ -36,7 +36,7 @@ CONCURRENT := ^narad/(cmd/narad|bench/load|client|server(/conformance|/sqs.*|/in
 ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip
 SEQUENTIAL := ^narad/(engine|engine/internal/partition|wal|segment|cluster/move|sim/workload|sim/campaign|internal/testutil/tidy|.*/systemtest)$$
 
-.PHONY: help build test medium long soak lint race race-long sim determinism crash wipe-test mutants mutate \
+.PHONY: help build test medium long soak lint lint-examples race race-long sim determinism crash wipe-test mutants mutate \
 	docs reference refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test order-test isolation dist \
 	kubernetes-test soak-test stored-data release-check container-test package-test macos-test windows-test arm64-test
 
@@ -56,10 +56,20 @@ lint: ## run gofmt, vet, staticcheck and our own rules for sources and pages
 	unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "$$unformatted"; exit 1; }
 	go vet $(TAGS) $(PKG)
 	go vet $(PKG) # mostly cached; finds a test file that lacks its package's tag
-	for module in docs/examples/*/go.mod; do go vet -C "$${module%/*}" ./...; done
-	go tool staticcheck $(TAGS) $(PKG)
+	GOGC=400 go tool staticcheck $(TAGS) $(PKG)
+ifeq ($(PKG),./...)
+	$(MAKE) lint-examples
+endif
 	NARAD_TEST_SIZE=medium go test -vet=off ./internal/testutil/tidy
 	go mod verify
+
+# The examples are modules of their own. In one workspace with Narad, they share its build cache.
+lint-examples: export GOWORK = $(CURDIR)/bin/examples.work
+lint-examples: EXAMPLES = $(dir $(wildcard ./docs/examples/*/go.mod))
+lint-examples:
+	mkdir -p bin && rm -f $(GOWORK) && go work init . $(EXAMPLES)
+	go vet $(EXAMPLES:=...)
+	GOGC=400 go tool staticcheck $(EXAMPLES:=...)
 
 sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of other profiles
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)
@@ -101,6 +111,7 @@ soak: ## run the deepest enumerations and the real-process suites (hours)
 # whole-node tier has not been run under the detector yet. In Go 1.26 the timers of a synctest bubble
 # share one detector context, which can crash it on several threads. So QUICK=1 uses one thread, and
 # so do the client's tests, which fire the most timers.
+race race-long: export CGO_ENABLED = 1
 race: ## run the tests under the race detector; QUICK=1 runs only the short, concurrent ones
 ifdef QUICK
 	go test -race -short -vet=off -p 4 -cpu 1 -parallel 4 $$(go list ./... | grep -E '$(CONCURRENT)')
@@ -133,7 +144,7 @@ determinism: build ## compare trace hashes across runs, core counts and, unless 
 	$(SIM) -hashes -seeds 30 >bin/hashes
 	GOMAXPROCS=1 $(SIM) -hashes -seeds 30 | cmp bin/hashes -
 ifndef QUICK
-	go build -race -o $(SIM)-race ./cmd/narad-sim
+	CGO_ENABLED=1 go build -race -o $(SIM)-race ./cmd/narad-sim
 	$(SIM)-race -hashes -seeds 30 | cmp bin/hashes -
 endif
 

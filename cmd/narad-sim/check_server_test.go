@@ -112,7 +112,7 @@ func (d *deployment) requireOnlyOtherTopic() {
 }
 
 func TestCheckServerPassesThroughKillsAndRestarts(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	d := deploy(t, serverBinary(t), 3)
 	killed, stopped := d.Nodes[0], d.Nodes[1]
@@ -131,7 +131,7 @@ func TestCheckServerPassesThroughKillsAndRestarts(t *testing.T) {
 }
 
 func TestCheckServerFailsForAnUndeclaredLostVolume(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	d := deploy(t, serverBinary(t), 3)
 	n := d.Nodes[2]
@@ -175,7 +175,7 @@ func TestCheckServerGivesNoVerdictAfterAFailedCommand(t *testing.T) {
 }
 
 func TestCheckServerCleansUpAfterAnInterrupt(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	d := deploy(t, serverBinary(t), 1)
 	f := d.flags("--duration", "1h")

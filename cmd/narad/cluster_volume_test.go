@@ -95,6 +95,7 @@ func TestSalvageOfFencedVolume(t *testing.T) {
 
 // Follows "An empty volume" in docs/operations/recovery.md, for a late disk and then for a lost one.
 func TestEmptyVolumeWaits(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	t.Parallel()
 	c := newProcesses(t, 3)
 	c.start(c.Nodes...)

@@ -20,6 +20,7 @@ import (
 
 	"narad/client"
 	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 )
 
 const copierPassword = "the password of the copier"
@@ -96,6 +97,7 @@ func (r region) kill() {
 // The remote cluster goes down for a while and catches up automatically. The source is then lost,
 // and the remote still has its messages (FAN-10, FAN-12, FAN-13, FAIL-33).
 func TestTwoClusters(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	there := newRegion(t)
 	url, ca := there.front()
 	here := newRegion(t, "NARAD_REMOTES_API_HOP_ENCRYPTED=true", "NARAD_REMOTES_ALLOW_ADDRESSES=127.0.0.1",

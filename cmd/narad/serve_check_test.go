@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testutil/testcluster"
+	"narad/internal/testutil/testsize"
 )
 
 // checkCluster runs "serve --check-cluster" as the first node, with more variables.
@@ -47,6 +48,7 @@ func TestCheckClusterNeedsTheCertificate(t *testing.T) {
 }
 
 func TestCheckCluster(t *testing.T) {
+	testsize.Require(t, testsize.Long)
 	c := newProcesses(t, 3)
 	check := c.checkCluster
 	const running, changed = "NARAD_CLUSTER_SECRET=the secret of a test", "NARAD_CLUSTER_SECRET=another secret of a test"

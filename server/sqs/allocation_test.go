@@ -39,7 +39,7 @@ const (
 // each hostile value in each place of an otherwise valid request. It takes the places from
 // openapi.yaml and from the SDK's types, so a new route, action or field joins it by itself.
 func TestRequestsTakeBoundedMemory(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long)
 	if testsize.Race() {
 		t.Skip("runs with the race detector off")
 	}
