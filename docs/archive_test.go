@@ -22,7 +22,7 @@ var distDir = flag.String("dist", "", `test the archives of "make dist" in this 
 // Someone who has only a release archive can follow the getting-started page that is in it.
 func TestArchive(t *testing.T) {
 	if *distDir == "" {
-		testsize.Require(t, testsize.Medium) // it builds an archive
+		testsize.Require(t, testsize.Long) // it builds an archive
 	}
 	needs(t, "bash", "curl", "git", "tar")
 	run := func(name string, args ...string) string {

@@ -32,7 +32,7 @@ echo 'package main; import "narad/client"; func main() { println(client.MaxPage)
 `
 
 func TestDependOnAGitURL(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long) // it compiles the client again, as a dependency
 	needs(t, "bash", "git")
 	_, section, _ := strings.Cut(read(t, "guides/library.md"), "\n## Use it in your module\n")
 	commands := fenced.FindStringSubmatch(section)[3]
