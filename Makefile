@@ -52,11 +52,13 @@ build: ## build the three binaries into bin/
 test: ## run the short tests; PKG=./wal selects a package, here and below
 	go test -vet=off $(PKG)
 
+# The analyzers spend much of their time collecting garbage.
+lint: export GOGC = 400
 lint: ## run gofmt, vet, staticcheck and our own rules for sources and pages
 	unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "$$unformatted"; exit 1; }
 	go vet $(TAGS) $(PKG)
 	go vet $(PKG) # mostly cached; finds a test file that lacks its package's tag
-	GOGC=400 go tool staticcheck $(TAGS) $(PKG)
+	go tool staticcheck $(TAGS) $(PKG)
 ifeq ($(PKG),./...)
 	$(MAKE) lint-examples
 endif
@@ -69,7 +71,7 @@ lint-examples: EXAMPLES = $(dir $(wildcard ./docs/examples/*/go.mod))
 lint-examples:
 	mkdir -p bin && rm -f $(GOWORK) && go work init . $(EXAMPLES)
 	go vet $(EXAMPLES:=...)
-	GOGC=400 go tool staticcheck $(EXAMPLES:=...)
+	go tool staticcheck $(EXAMPLES:=...)
 
 sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of other profiles
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)

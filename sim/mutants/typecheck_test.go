@@ -45,9 +45,9 @@ func listPackages(t *testing.T) map[string]listedPackage {
 }
 
 // A hunk can still match after the code around it has changed, for example in a function with
-// other results. Compiling every patch would take too long for the gate.
+// other results. Compiling every patch would take too long.
 func TestPatchesTypeCheck(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long)
 	all, err := Load()
 	require.NoError(t, err)
 	absRoot, err := filepath.Abs(root)

@@ -2,7 +2,7 @@
 // their [Seed]. NARAD_TEST_SIZE selects the size:
 //
 //	short     go test        seconds per package
-//	medium    make medium    adds real processes; what .ci/run runs
+//	medium    make medium    adds real processes; what .ci/run runs for most packages
 //	long      make long      full enumerations, and real clusters under faults; see .ci/explore
 //	soak      make soak      hours, on a quiet machine
 //

@@ -25,7 +25,7 @@ import (
 // The programs compile for every platform of "make dist", and all tests for macOS. Checking the
 // types from source takes seconds, where compiling takes minutes for each platform.
 func TestOtherPlatformsCompile(t *testing.T) {
-	testsize.Require(t, testsize.Medium)
+	testsize.Require(t, testsize.Long)
 	makefile, err := os.ReadFile("../../../Makefile")
 	require.NoError(t, err)
 	_, platforms, _ := strings.Cut(regexp.MustCompile(`\nPLATFORMS .*`).FindString(string(makefile)), "=")
