@@ -76,7 +76,7 @@ func TestExploreRepeatsOnlyWhatHasNotPassed(t *testing.T) {
 func TestExploreResumesAfterAnInterruption(t *testing.T) {
 	e := newExplorer(t)
 	out := e.sh(130, `echo 'kill $$; sleep 1000' >bin/pages; DAY=7 bash .ci/explore`)
-	require.Regexp(t, `\| logs +\| passed .*\n\| pages +\| not run`, out)
+	require.Regexp(t, `\| logs +\| passed .*\n\| pages +\| not run .*\n\| all`, out)
 	e.sh(0, "rm bin/pages bin/ran; bash .ci/explore")
 	require.Equal(t, "pages@7", e.ran())
 }
@@ -85,14 +85,14 @@ func TestExploreSelectsByPath(t *testing.T) {
 	e := newExplorer(t)
 	const list = "bash .ci/explore --list --since HEAD"
 	require.Contains(t, e.sh(0, list), "no step concerns")
-	require.Equal(t, "pages\n", e.sh(0, "touch docs/a.md; "+list))
+	require.Equal(t, "pages\n", e.sh(0, "touch docs/é.md; "+list))
 	require.Equal(t, "logs\npages\n", e.sh(0, "touch go.mod; "+list))
 }
 
 func TestExploreDoesNotPassWhatHasNotRun(t *testing.T) {
 	e := newExplorer(t)
 	require.Regexp(t, `skipped .* needs no-such-program`, e.sh(1, "bash .ci/explore --release"))
-	require.Contains(t, e.sh(2, "bash .ci/explore lgos"), "no step matches")
+	require.Contains(t, e.sh(2, "bash .ci/explore pages lgos"), "no step matches")
 	out := e.sh(2, "echo 'touch wal/new.go' >bin/logs; bash .ci/explore")
 	require.Contains(t, out, "the files have changed")
 }
