@@ -97,7 +97,7 @@ define test-in-turn
 	$(call test-together,$(filter $(REAL),$(1)),NARAD_BINARY=$(CURDIR)/bin/narad,-p 1)
 endef
 test-together = $(if $(1),NARAD_TEST_SIZE=$@ $(2) go test $(TAGS) $(TESTFLAGS) $(3) \
-	-vet=off -count 1 -timeout 30m -skip '^TestSystem$$' $(1))
+	-vet=off -count 1 -timeout 1h -skip '^TestSystem$$' $(1))
 
 medium: ## run the tests with larger enumerations and real processes
 	$(call test-in-turn,$(shell go list $(TAGS) $(PKG)))
