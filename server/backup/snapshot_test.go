@@ -109,7 +109,7 @@ func TestJobThatMovesIsSaved(t *testing.T) { // MSG-12
 		}},
 	} {
 		for command, save := range savers {
-			if command == "export" && (c.backupOnly || !testsize.AtLeast(testsize.Medium)) {
+			if command == "export" && c.backupOnly {
 				continue
 			}
 			t.Run(command+" "+name, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestJobThatMovesIsSaved(t *testing.T) { // MSG-12
 					done := r.beforeRequests(map[int]func(){at: func() { c.move(r) }})
 					dir := save(r)
 					if !done() {
-						require.Greater(t, at, 20)
+						require.Greater(t, at, 15, "even a backup of two topics makes more requests")
 						return
 					}
 					requireOnlyTheJob(t, dir, at)
