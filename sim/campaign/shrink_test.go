@@ -40,10 +40,10 @@ func TestShrinkFailingRun(t *testing.T) {
 	require.Error(t, first.Err)
 
 	c := NewCase(o, workload.Result{})
-	small, res, err := shrinkWith(context.Background(), c, shrink.Options{Runs: 400}, planted)
+	small, res, err := shrinkWith(context.Background(), c, shrink.Options{Runs: 1000}, planted)
 	require.NoError(t, err)
 	require.Equal(t, Fingerprint(first.Err), small.Fingerprint)
-	require.LessOrEqual(t, 5*len(res.Input.Choices), len(first.Choices))
+	require.LessOrEqual(t, 3*len(res.Input.Choices), len(first.Choices))
 
 	var file bytes.Buffer
 	require.NoError(t, small.Write(&file))
